@@ -106,11 +106,11 @@ spec:
                           properties:
                             generator:
                               description: |-
-                                The rules that derive a command's values: 2 or 4. Use 4 for a new class. Its values do not depend on one-time
-                                work, short waits or the order in which parallel work finishes. Changes are recorded in the log and apply from
-                                that position. Default: 2.
+                                The rules that derive a command's values: 2, 4 or 5. Use 5 for a new class. From 4 on, values do not depend on
+                                one-time work, short waits or the order in which parallel work finishes. Below 5, signatures can reveal their
+                                key. Changes are recorded in the log and apply from that position. Default: 2.
                               format: int32
-                              maximum: 4.0
+                              maximum: 5.0
                               minimum: 2.0
                               nullable: true
                               type: integer

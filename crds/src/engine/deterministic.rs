@@ -11,26 +11,26 @@ use serde::{Deserialize, Serialize};
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
-    /// The rules that derive a command's values: 2 or 4. Use 4 for a new class. Its values do not depend on one-time
-    /// work, short waits or the order in which parallel work finishes. Changes are recorded in the log and apply from
-    /// that position. Default: 2.
+    /// The rules that derive a command's values: 2, 4 or 5. Use 5 for a new class. From 4 on, values do not depend on
+    /// one-time work, short waits or the order in which parallel work finishes. Below 5, signatures can reveal their
+    /// key. Changes are recorded in the log and apply from that position. Default: 2.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 2, max = 4))]
+    #[schemars(range(min = 2, max = 5))]
     pub generator: Option<i32>,
     /// The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
     /// in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 4096))]
+    #[schemars(length(max = 5096))]
     pub python_path: Option<String>,
     /// The `NODE_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them. A
     /// value in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 4096))]
+    #[schemars(length(max = 5096))]
     pub node_options: Option<String>,
     /// The `JAVA_TOOL_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them.
     /// A value in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 4096))]
+    #[schemars(length(max = 5096))]
     pub java_tool_options: Option<String>,
 }
 

@@ -21,6 +21,10 @@ const GENERATOR_2_LEVEL: u32 = 11;
 pub const GENERATOR_4: u32 = 4;
 /// The protocol level that adds [`GENERATOR_4`].
 pub const GENERATOR_4_LEVEL: u32 = 17;
+/// Like [`GENERATOR_4`], but a signature's nonce also depends on its key and its message. A class must opt in to it.
+pub const GENERATOR_5: u32 = 5;
+/// The protocol level that adds [`GENERATOR_5`].
+pub const GENERATOR_5_LEVEL: u32 = 20;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
 /// The file name of the Java hook, which is installed in the subdirectory `java`.
@@ -39,6 +43,7 @@ pub fn newest_generator(level: u32) -> u32 {
 pub fn is_valid_generator(generator: u32, level: u32) -> bool {
     match generator {
         GENERATOR_4 => level >= GENERATOR_4_LEVEL,
+        GENERATOR_5 => level >= GENERATOR_5_LEVEL,
         _ => (GENERATOR..=newest_generator(level)).contains(&generator),
     }
 }
@@ -47,7 +52,7 @@ pub fn is_valid_generator(generator: u32, level: u32) -> bool {
 ///
 /// With keys, 3 replaces 2. It has the same values, but a hook does not assume that commands arrive one at a time.
 /// The choice depends only on the log, so a serial replay follows the same rules as an overlapping delivery.
-/// Generator 4 never makes that assumption.
+/// Later generators never make that assumption.
 #[must_use]
 pub fn command_generator(configured: u32, has_keys: bool) -> u32 {
     if has_keys && configured == 2 { 3 } else { configured }
@@ -172,7 +177,7 @@ mod tests {
 
     #[test]
     fn the_entropy_attribute_is_stable() {
-        for (generator, stored) in [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab")] {
+        for (generator, stored) in [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab"), (5, "5:ab")] {
             assert_eq!(encode_entropy(generator, "ab".into()), stored);
             assert_eq!(decode_entropy(stored), Some((generator, "ab")));
         }
@@ -181,8 +186,8 @@ mod tests {
 
     #[test]
     fn keys_replace_only_the_generator_with_the_same_values() {
-        assert_eq!([1, 2, 4].map(|configured| command_generator(configured, false)), [1, 2, 4]);
-        assert_eq!([1, 2, 4].map(|configured| command_generator(configured, true)), [1, 3, 4]);
+        assert_eq!([1, 2, 4, 5].map(|configured| command_generator(configured, false)), [1, 2, 4, 5]);
+        assert_eq!([1, 2, 4, 5].map(|configured| command_generator(configured, true)), [1, 3, 4, 5]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::features::Features;
 use decree_wire::document::proxy::Proxy;
 use decree_wire::document::{Mechanism, Mode, StateCheck};
-use decree_wire::hook::{GENERATOR_4, GENERATOR_4_LEVEL};
+use decree_wire::hook::{GENERATOR_4, is_valid_generator, newest_generator};
 use decree_wire::position::EngineName;
 use decree_wire::settings::{
     BASE_LEVEL, ClassSettings, Dedup, EVENTS_LEVEL, EventSettings, Settings, TotalsSettings,
@@ -207,10 +207,13 @@ impl Engine {
             let mut settings = class.settings.clone();
             settings.extensions.omit_invalid_attributes = class.batch.is_some();
             settings.extensions.ignore_field_order = true;
-            if let Some(hook) = &mut settings.extensions.deterministic
-                && (hook.generator != GENERATOR_4 || level < Some(GENERATOR_4_LEVEL))
-            {
-                hook.generator = decree_wire::hook::newest_generator(level.unwrap_or(BASE_LEVEL));
+            if let Some(hook) = &mut settings.extensions.deterministic {
+                // While a class waits for its generator's level, it gets the newest earlier one.
+                let level = level.unwrap_or(BASE_LEVEL);
+                let chosen = (GENERATOR_4..=hook.generator)
+                    .rev()
+                    .find(|generator| is_valid_generator(*generator, level));
+                hook.generator = chosen.unwrap_or_else(|| newest_generator(level));
             }
             settings.at_level(level.unwrap_or(BASE_LEVEL))
         };

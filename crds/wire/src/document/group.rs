@@ -169,13 +169,14 @@ impl Group {
                 settings.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
             check(
                 hooks.all(|hook| is_valid_generator(hook.generator, settings.level())),
-                "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11, or 4 with level 17",
+                "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11, or 4 with level 17, \
+                 or 5 with level 20",
             );
             let keyed = settings.classes.values().filter(|class| class.extensions.concurrency.is_some());
             let mut hooks = keyed.filter_map(|class| class.extensions.deterministic.as_ref());
             check(
                 hooks.all(|hook| hook.generator != GENERATOR),
-                "concurrency requires deterministic.generator 2 or 4",
+                "concurrency requires deterministic.generator 2, 4 or 5",
             );
             check(
                 settings.level() >= READ_ONLY_LEVEL || !engine.read_only,

@@ -8,7 +8,6 @@ use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
-use decree_wire::hook::GENERATOR_4;
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
 use decree_wire::receive::{Receive, ReceiveRule};
@@ -243,16 +242,16 @@ fn digest(digest: Digest) -> DigestOf {
     }
 }
 
-/// Unless the class opts in to generator 4, the log's protocol level decides on the generator later.
+/// Unless the class opts in to generator 4 or 5, the log's protocol level decides on the generator later.
 fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
     let generator = agent.app.deterministic.as_ref()?.generator;
     errors.require(
-        matches!(generator, None | Some(2 | 4)),
-        format!("spec.agents[{}].app.deterministic.generator must be 2 or 4", agent.class),
+        matches!(generator, None | Some(2 | 4 | 5)),
+        format!("spec.agents[{}].app.deterministic.generator must be 2, 4 or 5", agent.class),
     );
     let mut hook = HookSettings::default();
-    if generator == Some(4) {
-        hook.generator = GENERATOR_4;
+    if let Some(chosen @ (4 | 5)) = generator {
+        hook.generator = chosen.cast_unsigned();
     }
     Some(hook)
 }
@@ -269,16 +268,16 @@ mod tests {
     }
 
     #[test]
-    fn a_class_can_choose_generator_2_or_4() {
-        let opts_in = |generator: &str| {
+    fn a_class_can_choose_generator_2_4_or_5() {
+        let validated = |generator: &str| {
             let app = format!("{{port: 80, deterministic: {{runtime: Node, generator: {generator}}}}}");
             let agent = serde_yaml::from_str(&format!("{{class: a, app: {app}}}")).unwrap();
             let mut errors = ValidationErrors::default();
             let settings = hook(&agent, &mut errors).unwrap();
-            errors.into_message().map_or(Ok(settings.generator == GENERATOR_4), Err)
+            errors.into_message().map_or(Ok(settings.generator), Err)
         };
-        assert_eq!(["null", "2", "4"].map(opts_in), [Ok(false), Ok(false), Ok(true)]);
-        assert!(opts_in("3").unwrap_err().contains("generator must be 2 or 4"));
+        assert_eq!(["null", "2", "4", "5"].map(validated), [Ok(1), Ok(1), Ok(4), Ok(5)]);
+        assert!(validated("3").unwrap_err().contains("generator must be 2, 4 or 5"));
     }
 
     #[test]

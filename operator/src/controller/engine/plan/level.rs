@@ -5,7 +5,7 @@ use decree_crds::engine::agents::Agent;
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::heartbeat::{Heartbeat, reason};
-use decree_wire::hook::{GENERATOR_4, GENERATOR_4_LEVEL};
+use decree_wire::hook::{GENERATOR_4, GENERATOR_4_LEVEL, GENERATOR_5, GENERATOR_5_LEVEL};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
@@ -46,9 +46,10 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        opts_in_to(engine, GENERATOR_5).then_some(GENERATOR_5_LEVEL),
         (has_default_image && has_keys(engine)).then_some(SCRIPTS_LEVEL),
         (has_default_image && hands_over(engine)).then_some(ORIGIN_LEVEL),
-        uses_generator_4(engine).then_some(GENERATOR_4_LEVEL),
+        opts_in_to(engine, GENERATOR_4).then_some(GENERATOR_4_LEVEL),
         has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
         filters_paths(engine).then_some(SPELLINGS_LEVEL),
         has_subscriptions(engine).then_some(SUBSCRIPTIONS_LEVEL),
@@ -98,10 +99,11 @@ fn uses_deterministic_level(engine: &Engine) -> bool {
         .any(|class| !class.settings.clone().at_level(DETERMINISTIC_LEVEL).extensions.is_empty())
 }
 
-fn uses_generator_4(engine: &Engine) -> bool {
+/// Whether a class names this generator or a later one.
+fn opts_in_to(engine: &Engine, generator: u32) -> bool {
     let mut hooks =
         engine.classes.iter().filter_map(|class| class.settings.extensions.deterministic.as_ref());
-    hooks.any(|hook| hook.generator == GENERATOR_4)
+    hooks.any(|hook| hook.generator >= generator)
 }
 
 fn has_batches_or_events(engine: &Engine) -> bool {
@@ -250,10 +252,15 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             EVENT_CONTROLS_LEVEL,
             "Subscriptions miss other spellings of a path, and cannot list, skip or resend events",
         ),
-        (uses_generator_4(engine), GENERATOR_4_LEVEL, "app.deterministic.generator does not take effect"),
+        (
+            opts_in_to(engine, GENERATOR_4),
+            GENERATOR_4_LEVEL,
+            "app.deterministic.generator does not take effect",
+        ),
         (hands_over(engine), ORIGIN_LEVEL, "Each pod of a new revision migrates the state by itself"),
         (matches!(resync::pending(engine, fetched), Ok(Some(_))), ORIGIN_LEVEL, "The resync does not begin"),
         (has_keys(engine), SCRIPTS_LEVEL, "Commands whose key is in a script such as Cyrillic run alone"),
+        (opts_in_to(engine, GENERATOR_5), GENERATOR_5_LEVEL, "Generator 5 does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let mut level = known;
@@ -478,6 +485,23 @@ mod tests {
     }
 
     #[test]
+    fn generator_4_stays_in_effect_while_5_waits_for_its_level() {
+        let mut hook = HookSettings::default();
+        hook.generator = GENERATOR_5;
+        let mut engine = example();
+        engine.classes[0].settings.extensions.deterministic = Some(hook);
+        assert_eq!(first_settings(&engine, &agents(&[])).level, Some(20));
+        assert_eq!(next(&engine, &agents(&[20, 20]), Some(17)), (Some(20), None));
+        let (level, alert) = next(&engine, &agents(&[20, 19]), Some(17));
+        assert_eq!((level, alert.unwrap().reason), (Some(17), "ProtocolLevelPending"));
+        for (level, generator) in [(16, 2), (19, 4), (20, 5)] {
+            let settings = engine.settings_at("c", Some(level));
+            let hook = settings.classes["opa"].extensions.deterministic.as_ref();
+            assert_eq!(hook.unwrap().generator, generator);
+        }
+    }
+
+    #[test]
     fn generator_4_waits_for_its_level() {
         let mut hook = HookSettings::default();
         hook.generator = GENERATOR_4;
@@ -485,9 +509,10 @@ mod tests {
         engine.classes[0].settings.extensions.deterministic = Some(hook);
         assert_eq!(first_settings(&engine, &agents(&[])).level, Some(17));
         assert_eq!(next(&engine, &agents(&[17, 17]), Some(11)), (Some(17), None));
+        assert_eq!(next(&engine, &agents(&[20, 20]), Some(17)), (Some(17), None), "an upgrade alone");
         let (level, alert) = next(&engine, &agents(&[17, 16]), Some(11));
         assert_eq!((level, alert.unwrap().reason), (Some(11), "ProtocolLevelPending"));
-        for (level, generator) in [(10, 1), (16, 2), (17, 4)] {
+        for (level, generator) in [(10, 1), (16, 2), (17, 4), (20, 4)] {
             let settings = engine.settings_at("c", Some(level));
             let hook = settings.classes["opa"].extensions.deterministic.as_ref();
             assert_eq!(hook.unwrap().generator, generator);
