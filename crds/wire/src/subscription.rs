@@ -21,6 +21,8 @@ pub const MAX_HOPS: u32 = 16;
 pub const LOOP_STATUS: u16 = 508;
 /// The status of a [`Refusal`] of an event that was never sent, because the application's response was not usable.
 pub const UNSENT_STATUS: u16 = 0;
+/// The status of a [`Refusal`] of an event that may have been delivered. It can mean "already done" or "locked".
+pub const CONFLICT_STATUS: u16 = 409;
 /// The most secrets with which one request is signed.
 const MAX_SIGNING_KEYS: usize = 4;
 const SECRET_PREFIX: &str = "whsec_";
@@ -211,6 +213,9 @@ pub struct SubscriptionReport {
     /// The last of those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_refusal: Option<Refusal>,
+    /// The number of the refused event that holds back trimming, because the endpoint has accepted none since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tentative_refusal: Option<u64>,
     /// The last entry that became a command of the receiving class.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_command: Option<Position>,
