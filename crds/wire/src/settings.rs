@@ -187,6 +187,15 @@ impl Settings {
         self
     }
 
+    /// These settings for a log that already has some: without [`ClassExtensions::awaits_origin`].
+    #[must_use]
+    pub fn without_first_start(mut self) -> Self {
+        for class in self.classes.values_mut() {
+            class.extensions.awaits_origin = false;
+        }
+        self
+    }
+
     /// Why a replica of this build could not give commands their entropy under these settings, if it could not.
     pub(crate) fn entropy_error(&self) -> Option<String> {
         let mut hooks = self.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());

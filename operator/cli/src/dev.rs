@@ -102,7 +102,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
     let mut configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
-    if state.is_new && export.is_none() {
+    if state.saved.import.is_none() {
         configuration.await_first_copies(&spec.engine.spec);
     }
     if options.check_replay {

@@ -248,7 +248,7 @@ impl Configuration {
         self.update(launch, agents, |requests| requests.sharing = sharing)
     }
 
-    /// Applies `rollout.initialState`. Call it only for a new log.
+    /// Applies `rollout.initialState`. The leader ignores that if the log already has settings.
     pub(super) fn await_first_copies(&mut self, spec: &DecisionEngineSpec) {
         if let Some(fixed) = self.document.group.as_mut().and_then(|group| group.fixed.as_mut()) {
             extensions::await_first_pods(spec, &mut fixed.settings);

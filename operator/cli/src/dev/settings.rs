@@ -19,12 +19,13 @@ pub(super) async fn wait_until_current(agent: &Agent, position: u64, wanted: &Se
 }
 
 async fn follow(agent: &Agent, position: u64, wanted: &Settings) -> Result<()> {
+    let wanted = wanted.clone().without_first_start();
     let mut entries = agent.connect().await?.entries(None).await?;
     // A snapshot may have replaced the entry.
     let mut is_outdated = false;
     loop {
         let entry = entries.next().await?;
-        is_outdated = entry.settings().map_or(is_outdated, |found| found != *wanted);
+        is_outdated = entry.settings().map_or(is_outdated, |found| found.without_first_start() != wanted);
         if entry.position >= position && !is_outdated {
             return Ok(());
         }

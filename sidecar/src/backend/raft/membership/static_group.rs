@@ -141,11 +141,12 @@ fn raft_member(FixedMember { pod, address }: &FixedMember) -> types::Member {
 }
 
 /// Appends the settings if the log has none, or only ones with a lower protocol level. With `update_settings`,
-/// also if the latest ones differ.
+/// also if the latest ones differ. Only a log's first settings make a class wait for its first pod.
 async fn ensure_settings(
     log: &RaftLog,
     Fixed { settings, update_settings, .. }: &Fixed,
 ) -> Result<(), log::Error> {
+    let mut settings = settings.clone();
     let mut from = None;
     let mut is_current = false;
     loop {
@@ -154,7 +155,8 @@ async fn ensure_settings(
                 if found.level() < settings.level()
                     || (*update_settings && found.level() == settings.level()) =>
             {
-                is_current = *found == settings.clone().without_key();
+                settings = settings.without_first_start();
+                is_current = found.without_first_start() == settings.clone().without_key();
                 Some(position.next())
             }
             Scanned::Settings { .. } | Scanned::Unreadable { .. } => return Ok(()),
@@ -164,8 +166,8 @@ async fn ensure_settings(
         };
     }
     // `decree replay` gives two logs the same entropy key.
-    let has_key = *settings != settings.clone().without_key();
-    let keyed = if has_key { settings.clone() } else { settings.clone().with_new_key() };
+    let has_key = settings != settings.clone().without_key();
+    let keyed = if has_key { settings } else { settings.with_new_key() };
     let position = log.append(&NewEntry::Control(Control::Settings(keyed))).await?;
     tracing::info!(%position, "appended the settings to the log");
     Ok(())
