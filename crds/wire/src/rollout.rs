@@ -61,7 +61,7 @@ pub struct StateSharing {
     /// must read them before its application starts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub first_start: bool,
-    /// Set only if the log has [`crate::settings::ORIGIN_LEVEL`].
+    /// Set only if the log has [`crate::settings::RESYNC_LEVEL`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
     /// The time after which an attempt is aborted, in milliseconds.

@@ -66,6 +66,8 @@ pub const EVENT_CONTROLS_LEVEL: u32 = 16;
 pub const ORIGIN_LEVEL: u32 = 18;
 /// The protocol level that adds [`Concurrency::any_script`].
 pub const SCRIPTS_LEVEL: u32 = 19;
+/// The protocol level from which a [resync](crate::resync) counts only once another agent has loaded its snapshot.
+pub const RESYNC_LEVEL: u32 = 20;
 
 /// The value of a `settings` control entry.
 ///
