@@ -144,7 +144,7 @@ fn the_core_of_the_replica_has_no_async_code_io_or_clock() {
 fn observers_reach_neither_the_rest_of_the_replica_nor_each_other() {
     let shared = ["ReplicaState", "Publisher", "Writers", "Progress", "Handle", "Journal"];
     let driver = ["Context", "Pipeline", "Core", "Checkpointer", "Dispatcher", "Log", "App"];
-    for module in ["observers", "checks/replay", "checks/state"] {
+    for module in ["observers", "checks/peers", "checks/replay", "checks/state"] {
         assert_no_word(&root().join("sidecar/src/replica").join(module), &[&shared[..], &driver].concat());
     }
 

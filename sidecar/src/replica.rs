@@ -24,6 +24,7 @@ mod context;
 mod core;
 mod delivery;
 mod diagnosis;
+mod dispute;
 mod halt;
 mod handle;
 mod history;

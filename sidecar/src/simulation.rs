@@ -234,20 +234,20 @@ impl Sidecar {
                 let is_held = events.is_stalled() || handover.is_open();
                 (!is_held).then_some(position)
             };
-            Box::pin(snapshots.run(position, || replica.pace().is_behind() && !handover.is_open())).await;
+            let is_behind = || replica.pace().is_behind() && !handover.is_open();
+            Box::pin(snapshots.run(position, is_behind, || replica.history().is_disputed())).await;
             "the snapshot task ended".into()
         })
     }
 
     fn write_history(&self, log: Arc<dyn Log>) -> Task {
-        let snapshots = self.snapshots.clone();
         let replica = self.replica.clone();
         let agent = self.pod.clone();
         let class = self.class.clone();
         let handover = self.handover.clone();
         Box::pin(async move {
             let writer = HistoryWriter { replica: &replica, log: &*log, agent: &agent, class: &class };
-            writer.run(|| handover.view().is_leaving(), || snapshots.is_outvoted()).await;
+            writer.run(|| handover.view().is_leaving()).await;
             "the history writer ended".into()
         })
     }
@@ -265,9 +265,8 @@ impl Sidecar {
     /// The task that appends and sends the events of subscriptions.
     pub fn run_subscriptions(&self, endpoint: Box<dyn Endpoint>) -> Task {
         let replica = self.replica.clone();
-        let snapshots = self.snapshots.clone();
         let handover = self.handover.clone();
-        let host = subscriptions::SimulatedHost { replica, snapshots, handover, endpoint };
+        let host = subscriptions::SimulatedHost { replica, handover, endpoint };
         let subscriptions = self.subscriptions.clone();
         let log = self.log.clone();
         let agent = self.pod.clone();
@@ -297,7 +296,7 @@ impl Sidecar {
     /// The state of the subscriptions, for the message of a failure.
     #[must_use]
     pub fn describe_subscriptions(&self) -> String {
-        let facts = AgentFacts::of(&self.replica, &self.snapshots, Some(&self.handover));
+        let facts = AgentFacts::of(&self.replica, Some(&self.handover));
         let role = self.handover.report().map(|report| report.role);
         let state = self.replica.with_progress(|progress| progress.state);
         format!("{state:?}, {role:?}, {facts:?}, {}", self.subscriptions.state().describe())
@@ -422,10 +421,9 @@ impl Sidecar {
     /// The outcomes that this agent may emit now, and the cursor after them.
     #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
-        let AgentFacts { is_wrong, is_inactive, .. } =
-            AgentFacts::of(&self.replica, &self.snapshots, Some(&self.handover));
+        let facts = AgentFacts::of(&self.replica, Some(&self.handover));
         let (commands, cursor) = self.events.outbox().unemitted(limit)?;
-        if is_inactive || is_wrong {
+        if facts.is_inactive || !facts.may_speak_alone() {
             return None;
         }
         Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))

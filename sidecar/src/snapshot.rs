@@ -298,16 +298,6 @@ impl Snapshots {
         *wanted = Some(position).max(*wanted);
     }
 
-    /// Whether a majority of the class voted for another digest or state than this agent, in its last round.
-    pub(crate) fn is_outvoted(&self) -> bool {
-        self.0.rounds.lock().is_outvoted()
-    }
-
-    /// Forgets this agent's last vote, because its class has adopted its state.
-    pub(crate) fn forget_vote(&self) {
-        self.0.rounds.lock().own = None;
-    }
-
     /// Whether this agent is taking a snapshot.
     pub(crate) fn is_busy(&self) -> bool {
         self.0.busy.load(Ordering::Relaxed)

@@ -45,7 +45,7 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
     }
     alerts.extend(engine.classes.iter().filter_map(|class| wrong_key(class, view)));
     alerts.extend(object.spec.agents.iter().filter_map(|agent| without_majority(&engine.name, agent, view)));
-    let reasons = [reason::STATE_CHANGED, reason::NOT_DETERMINISTIC];
+    let reasons = [reason::STATE_CHANGED, reason::NOT_DETERMINISTIC, reason::DISPUTED];
     if view.agreement.values().any(|agreement| matches!(agreement, Agreement::Diverged { .. }))
         || view.agents.values().any(|agent| reports(agent, &reasons))
     {

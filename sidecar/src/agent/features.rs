@@ -91,7 +91,6 @@ impl Features {
         AgentHost {
             subscriptions: &self.subscriptions,
             replica,
-            snapshots: &self.snapshots,
             handover: self.handover.get(),
             webhooks: &self.webhooks,
             upstreams: &self.upstreams,

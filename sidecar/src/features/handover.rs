@@ -26,6 +26,7 @@ mod follow;
 mod incoming;
 mod messages;
 mod outgoing;
+mod provider;
 mod respond;
 mod restore;
 mod resync;

@@ -20,7 +20,6 @@ use tokio::time::timeout;
 use super::handover::{Handover, ResyncRole};
 use crate::protocol::subscriptions::record::Event;
 use crate::replica::Handle;
-use crate::snapshot::Snapshots;
 
 mod appender;
 pub(crate) mod backlog;
@@ -87,6 +86,8 @@ pub(crate) struct AgentFacts {
     pub(crate) can_vote: bool,
     /// Its outcomes differ from those of a majority of the class or from the history, or a resync discards them.
     pub(crate) is_wrong: bool,
+    /// Another agent has differed from it, so it is no majority by itself.
+    pub(crate) is_disputed: bool,
     /// A resync in progress keeps its outcomes, so they need no majority.
     pub(crate) is_chosen: bool,
     /// The command that is held until a skip is decided.
@@ -94,15 +95,21 @@ pub(crate) struct AgentFacts {
 }
 
 impl AgentFacts {
+    /// Whether its events may leave without another agent's vote, as those for Kafka do.
+    pub(crate) fn may_speak_alone(self) -> bool {
+        !self.is_wrong && (self.is_chosen || !self.is_disputed)
+    }
+
     /// What decides whether this agent's events may leave, for a subscription or for Kafka.
-    pub(crate) fn of(replica: &Handle, snapshots: &Snapshots, handover: Option<&Handover>) -> Self {
+    pub(crate) fn of(replica: &Handle, handover: Option<&Handover>) -> Self {
         let resync = handover.and_then(|handover| handover.resync_role(replica));
         Self {
             is_inactive: handover.is_some_and(Handover::is_inactive),
             can_vote: replica.with_progress(|progress| progress.reached || progress.blocked_at().is_some()),
+            is_disputed: replica.history().is_disputed(),
             is_wrong: match resync {
                 Some(role) => role == ResyncRole::Replaced,
-                None => replica.history().has_wrong_outcomes() || snapshots.is_outvoted(),
+                None => replica.history().has_wrong_outcomes(),
             },
             is_chosen: resync == Some(ResyncRole::Chosen),
             held: replica.held_command(),

@@ -45,6 +45,7 @@ pub(crate) enum Content {
     KeyedCall(CallNote),
     Handover(HandoverNote),
     Ballot(Ballot),
+    Standing(Standing),
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
         position: Position,
@@ -52,6 +53,15 @@ pub(crate) enum Content {
         /// A random ID of the delivery.
         attempt: String,
     },
+}
+
+/// An agent's [vote](super::vote::Vote) on its state after `position`, outside of a snapshot round or a handover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    pub(crate) position: Position,
+    pub(crate) vote: String,
+    /// The other agents must reply with theirs.
+    pub(crate) asks: bool,
 }
 
 /// What an active agent says while its class's subscriptions have work.
@@ -324,6 +334,10 @@ mod tests {
                 r#""aborted":{"position":4,"status":200,"attempt":"x"}"#,
             ),
             (Content::Behind {}, r#""behind":{}"#),
+            (
+                Content::Standing(Standing { position: Position(4), vote: "0000000a".into(), asks: true }),
+                r#""standing":{"position":4,"vote":"0000000a","asks":true}"#,
+            ),
             (Content::KeepsUp(false), r#""keepsUp":false"#),
         ] {
             let note = Note { agent: "a-0".into(), class: "a".into(), content };

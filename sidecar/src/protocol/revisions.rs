@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::note::{HandoverNote, Note, Request};
 use super::snapshot_key::SnapshotKey;
-use super::vote::NO_MAJORITY_REMEDY;
+use super::vote::{NO_MAJORITY_REMEDY, Vote, blocking_check_error};
 
 #[cfg(test)]
 mod tests;
@@ -318,6 +318,11 @@ impl OpenHandover {
         }
     }
 
+    /// The votes so far, with their agents.
+    pub(crate) fn votes(&self) -> Vec<(&str, Vote)> {
+        self.votes.iter().map(|stopped| (stopped.agent.as_str(), Vote(stopped.vote.clone()))).collect()
+    }
+
     /// Adds a vote, and elects the agent that completes a majority. Before `begin`, every voter must have stopped,
     /// because any other could still apply the command at which the rest are blocked.
     fn count(&mut self, stopped: StoppedAgent) -> Result<(), String> {
@@ -341,6 +346,9 @@ impl OpenHandover {
                 self.phase = Phase::Saving(elected.agent.clone(), furthest);
             }
             None if is_complete => {
+                if let Some(error) = blocking_check_error(&self.votes()) {
+                    return Err(error);
+                }
                 return Err(format!(
                     "no majority of the active agents has the same digest and state; {NO_MAJORITY_REMEDY}"
                 ));

@@ -12,7 +12,7 @@ use decree_wire::position::Position;
 use decree_wire::snapshot::Step;
 use tokio::time::Instant;
 
-use super::vote::{NO_MAJORITY_REMEDY, Vote};
+use super::vote::{NO_MAJORITY_REMEDY, Vote, blocking_check_error};
 
 /// How long agents wait for a round whose agent has gone silent.
 pub(crate) const LEASE: Duration = Duration::from_secs(15);
@@ -62,8 +62,6 @@ pub(crate) struct Rounds {
     open: Option<Open>,
     /// Votes by round and agent.
     votes: BTreeMap<Position, BTreeMap<String, Vote>>,
-    /// The last vote of this replica. One under its name in the log may be from an earlier instance.
-    pub(crate) own: Option<(Position, Vote)>,
     /// The agents that have said that they are behind since shortly before the last round, with the log time at which
     /// they last did, and when that was read.
     behind: BTreeMap<String, (i64, Instant)>,
@@ -194,29 +192,28 @@ impl Rounds {
         }
     }
 
+    /// Whether another agent has cast `agent`'s vote in `round`.
+    pub(crate) fn is_seconded(&self, round: Position, agent: &str, vote: &Vote) -> bool {
+        self.votes.get(&round).into_iter().flatten().any(|(voter, other)| voter != agent && other == vote)
+    }
+
     /// Why a vote in `round` that most agents do not share is not confirmed.
     fn disagreement(&self, round: Position) -> Unconfirmed {
+        let cast = self.votes.get(&round).into_iter().flatten();
+        let cast: Vec<_> = cast.map(|(agent, vote)| (agent.as_str(), vote.clone())).collect();
+        if let Some(error) = blocking_check_error(&cast) {
+            return Unconfirmed::CheckFailed(error);
+        }
         let votes = || self.votes.get(&round).into_iter().flat_map(BTreeMap::values);
         let is_majority = |vote: &Vote| {
             votes().filter(|other| other.agrees_with(vote)).count() * 2 > votes().count().max(2)
         };
         if votes().any(is_majority) { Unconfirmed::Outvoted } else { Unconfirmed::Split }
     }
-
-    /// Whether most agents share another vote than this replica's last.
-    pub(crate) fn is_outvoted(&self) -> bool {
-        let Some((votes, own_vote)) =
-            self.own.as_ref().and_then(|(round, vote)| Some((self.votes.get(round)?, vote)))
-        else {
-            return false;
-        };
-        let supporters = |vote: &Vote| votes.values().filter(|other| *other == vote).count();
-        votes.values().any(|vote| !vote.agrees_with(own_vote) && supporters(vote) * 2 > votes.len().max(2))
-    }
 }
 
 /// Why a snapshot must not be stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unconfirmed {
     #[error(
         "this agent's digest or state is not that of a majority of its class; see the Diverged condition"
@@ -226,6 +223,12 @@ pub(crate) enum Unconfirmed {
     Split,
     #[error("the other agents of the class are too far behind to confirm this agent's state")]
     Alone,
+    #[error(
+        "this agent's state is disputed, and no other agent has confirmed it; see the Diverged condition"
+    )]
+    Disputed,
+    #[error("{0}")]
+    CheckFailed(String),
 }
 
 #[cfg(test)]
@@ -354,16 +357,16 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_is_outvoted_only_by_a_majority_that_agrees() {
-        for (others, expected) in
-            [(&["y", "y"][..], true), (&["y", "z"], false), (&["y"], false), (&["x", "y"], false)]
-        {
-            let mut rounds = Rounds { own: Some((Position(2), Vote("x".into()))), ..Rounds::default() };
-            vote(&mut rounds, "own", "x");
-            for (n, hash) in others.iter().enumerate() {
-                vote(&mut rounds, &n.to_string(), hash);
-            }
-            assert_eq!(rounds.is_outvoted(), expected, "{others:?}");
-        }
+    fn a_failed_state_check_counts_toward_the_class_but_is_no_divergence() {
+        let mut rounds = Rounds::default();
+        let own = Vote::with_state("d", "/state", "s");
+        vote(&mut rounds, "a", &own.0);
+        vote(&mut rounds, "b", &Vote::with_failed_check("d", "/state", "b", "status 500").0);
+        let error = rounds.confirms(Position(2), "a", &own, VOTE_TIMEOUT).unwrap().unwrap_err();
+        assert_eq!(error.to_string(), "the state check of pod b failed: status 500");
+        assert!(!rounds.is_seconded(Position(2), "a", &own));
+        vote(&mut rounds, "c", &own.0);
+        assert_eq!(rounds.confirms(Position(2), "a", &own, VOTE_TIMEOUT), Some(Ok(())));
+        assert!(rounds.is_seconded(Position(2), "a", &own));
     }
 }

@@ -7,8 +7,7 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::checks::hash_state;
-use super::checks::state::StateChecks;
+use super::checks::{Checks, hash_state};
 use super::context::Context;
 use super::core::current::Current;
 use super::delivery::Dispatcher;
@@ -38,7 +37,7 @@ pub(super) struct Round<'a> {
     current: &'a Current,
     skips: &'a SkipWatch,
     dispatcher: &'a mut Dispatcher,
-    state_checks: &'a mut StateChecks,
+    checks: &'a mut Checks,
     pub(super) last: LastEntry,
 }
 
@@ -52,7 +51,7 @@ impl<'a> Round<'a> {
             current,
             skips: &pipeline.skips,
             dispatcher: &mut pipeline.dispatcher,
-            state_checks: &mut pipeline.checks.state,
+            checks: &mut pipeline.checks,
             last: current.checkpoint.last?,
         })
     }
@@ -73,7 +72,7 @@ impl<'a> Round<'a> {
     /// Stores a handover's snapshot, whose `key` has the round's position. The state must still match any `vote`.
     pub(super) async fn save(&mut self, key: SnapshotKey, vote: Option<&Vote>) -> Result<(), Error> {
         self.dispatcher.report.set_working(true);
-        let capture = self.capture(key.origin_of).await?;
+        let capture = self.capture(key.origin_of, vote.is_some_and(Vote::lacks_route)).await?;
         self.dispatcher.report.set_working(false);
         if vote.is_some_and(|vote| capture.vote != *vote) {
             return Err(Error::failed("the application's state changed after the vote"));
@@ -87,7 +86,7 @@ impl<'a> Round<'a> {
             return self.access.snapshots.vote(self.last.position, vote);
         };
         self.dispatcher.report.set_working(true);
-        let captured = self.capture(None).await;
+        let captured = self.capture(None, false).await;
         self.dispatcher.report.set_working(false);
         if let Ok(capture) = &captured {
             self.access.snapshots.vote(self.last.position, capture.vote.clone());
@@ -98,20 +97,22 @@ impl<'a> Round<'a> {
 
     /// This replica's vote, and the state check that went into it.
     pub(super) async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
-        let state = hash_state(self.context, self.dispatcher, self.state_checks, self.last.position).await;
+        let state = hash_state(self.context, self.dispatcher, self.checks, self.last.position).await;
         let digest = self.current.checkpoint.chain.at(self.last.position).hash;
-        let vote = match (&state, self.state_checks.path()) {
+        let vote = match (&state, self.checks.state.path()) {
             (Ok(Some(state)), _) => Vote::with_state(&digest, &state.path, &state.hash),
-            // An agent that cannot check its state agrees with no other.
-            (Err(_), Some(path)) => {
-                Vote::with_state(&digest, &path, &format!("failed-{}", self.context.options.agent))
+            (Err(why), Some(path)) if self.checks.state.lacks_route(why) => {
+                Vote::without_route(&digest, &path)
+            }
+            (Err(why), Some(path)) => {
+                Vote::with_failed_check(&digest, &path, &self.context.options.agent, why)
             }
             (Ok(None) | Err(_), _) => Vote(digest),
         };
         (vote, state)
     }
 
-    async fn capture(&mut self, origin_of: Option<Position>) -> Result<Capture, Error> {
+    async fn capture(&mut self, origin_of: Option<Position>, may_lack_route: bool) -> Result<Capture, Error> {
         let unprocessed = || Error::failed("the replica has processed no entry");
         if self.skips.has_changed() {
             return Err(Error::failed("the skipped commands have just changed"));
@@ -135,7 +136,11 @@ impl<'a> Round<'a> {
             };
         // After the copy, so that the hash also shows a loss of state during it.
         let (vote, state_hash) = self.vote().await;
-        let state_hash = state_hash.map_err(|why| Error::Failed(format!("cannot check the state: {why}")))?;
+        let state_hash = match state_hash {
+            Ok(hash) => hash,
+            Err(_) if may_lack_route && vote.lacks_route() => None,
+            Err(why) => return Err(Error::Failed(format!("cannot check the state: {why}"))),
+        };
         let context = self.context;
         let has_changed = context.state.status.read().findings.has_warning(reason::STATE_CHANGED);
         if has_changed && !context.admission.is_chosen() {

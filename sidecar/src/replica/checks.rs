@@ -13,11 +13,13 @@ use super::status::publisher::Writer;
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::Observation;
 
+mod peers;
 pub(super) mod replay;
 mod server_header;
 pub(super) mod state;
 pub(super) mod state_checker;
 
+use peers::PeerCheck;
 use replay::ReplayCheck;
 use state::StateChecks;
 use state_checker::StateChecker;
@@ -25,6 +27,7 @@ use state_checker::StateChecker;
 #[derive(Debug)]
 pub(super) struct Checks {
     pub(super) replay: ReplayCheck,
+    pub(super) peers: PeerCheck,
     pub(super) state: StateChecks,
 }
 
@@ -43,7 +46,13 @@ impl Checks {
             context.state.journal.clone(),
             findings.clone(),
         );
-        Self { replay, state: StateChecks::new(state_checker, findings.clone()) }
+        let peers = PeerCheck::new(
+            context.options.agent.clone(),
+            context.state.history.clone(),
+            context.state.journal.clone(),
+            findings.clone(),
+        );
+        Self { replay, peers, state: StateChecks::new(state_checker, findings.clone()) }
     }
 }
 
@@ -51,20 +60,23 @@ impl Checks {
 pub(super) async fn hash_state(
     context: &Context,
     dispatcher: &mut Dispatcher,
-    checks: &mut StateChecks,
+    checks: &mut Checks,
     position: Position,
 ) -> Result<Option<StateHash>, String> {
-    let Some(path) = checks.path() else { return Ok(None) };
+    let Some(path) = checks.state.path() else { return Ok(None) };
     let instance = settled_instance(context, dispatcher).ok_or("the application's state is unknown")?;
     // The application may serve only one connection at a time.
     dispatcher.disconnect().await;
     let _busy = context.state.traffic.track();
-    let found = checks.hash(position, path).await;
+    let found = checks.state.hash(position, path).await;
     // A restarted application would have returned an empty state.
     if settled_instance(context, dispatcher).as_ref() != Some(&instance) {
         return Err("the application restarted".into());
     }
-    checks.report(instance, found).map(Some)
+    let has_changed = found.as_ref().is_ok_and(|found| checks.state.has_changed(&instance, found));
+    let found = checks.state.report(instance, found)?;
+    checks.peers.state_checked(&found, has_changed).map_err(|error| error.to_string())?;
+    Ok(Some(found))
 }
 
 /// The listening instance, if it holds exactly the applied commands.

@@ -13,7 +13,9 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::Settings;
 use decree_wire::shown::truncate;
 
+use super::dispute::Dispute;
 use crate::app::HealthError;
+use crate::protocol::vote::NO_MAJORITY_REMEDY;
 use crate::{log, snapshot};
 
 /// The reason reported while the application's state is unknown.
@@ -187,6 +189,24 @@ pub(super) fn state_changed(path: &str, position: Position) -> Trouble {
         truncate(path)
     );
     trouble(reason::STATE_CHANGED, message)
+}
+
+/// A clause that says why `agent` may not speak for its class alone, followed by what to do.
+pub(super) fn unconfirmed(agent: &str, dispute: &Dispute) -> String {
+    let position = dispute.pods.values().map(|first| first.position).min().unwrap_or_default();
+    let other = match dispute.pods.keys().find(|pod| *pod != agent) {
+        Some(pod) if !dispute.pods.contains_key(agent) => format!("pod {pod}"),
+        _ => "its own earlier state".into(),
+    };
+    format!(
+        "pod {agent} differed from {other} at position {position}, and no majority has confirmed it. \
+         Delete the pod that is wrong, or, {NO_MAJORITY_REMEDY}"
+    )
+}
+
+pub(super) fn disputed(agent: &str, dispute: &Dispute) -> Trouble {
+    let why = unconfirmed(agent, dispute);
+    trouble(reason::DISPUTED, format!("Events, snapshots and handovers need another pod, because {why}."))
 }
 
 pub(super) fn state_check_failed(why: &str) -> Trouble {

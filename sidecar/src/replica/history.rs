@@ -14,7 +14,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::protocol::note::HistoryRecord;
+use crate::protocol::note::{HistoryRecord, Standing};
+use crate::protocol::vote::Vote;
 
 mod early;
 mod limits;
@@ -38,8 +39,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Recorded commands that are kept for late corrections.
 const RETAINED_COMMANDS: usize = 8192;
-/// The number of positions at which the agents' digests are kept.
-const KEPT_POLLS: usize = 4;
 
 /// The status of a command that must not be compared.
 pub(super) const UNCHECKED: u16 = 0;
@@ -100,8 +99,9 @@ pub(super) struct ReportedMismatch {
 pub(super) struct Schedule {
     /// Random and constant for each agent, so that they do not take over together.
     pub(super) jitter: Duration,
-    /// The replica is behind the log's end, or in a minority.
+    /// The replica is behind the log's end.
     pub(super) is_last_resort: bool,
+    pub(super) is_outvoted: bool,
     pub(super) is_draining: bool,
 }
 
@@ -111,9 +111,24 @@ pub(super) struct SharedHistory {
     history: Mutex<History>,
     pub(super) changed: Notify,
     pub(super) recent: Mutex<RecentResponses>,
+    /// The note that waits to be appended.
+    pub(super) standing: Mutex<Option<Standing>>,
 }
 
 impl SharedHistory {
+    /// Has this vote appended, in place of any that still waits. One with a state is replaced only by another.
+    pub(super) fn announce(&self, position: Position, vote: Vote, asks: bool) {
+        let mut waiting = self.standing.lock();
+        let asks = asks || waiting.as_ref().is_some_and(|waiting| waiting.asks);
+        match waiting.as_mut() {
+            Some(waiting) if !vote.has_state() && Vote(waiting.vote.clone()).has_state() => {
+                waiting.asks = asks
+            }
+            _ => *waiting = Some(Standing { position, vote: vote.0, asks }),
+        }
+        self.changed.notify_one();
+    }
+
     pub(super) fn read(&self) -> impl std::ops::Deref<Target = History> {
         self.history.lock()
     }
@@ -140,13 +155,10 @@ pub(super) struct History {
     acknowledged: Option<(Position, Instant)>,
     /// Whether this agent appended the last record. `None` if it has seen no live one.
     is_writer: Option<bool>,
-    /// The other agents' digests, by position and pod.
-    polls: BTreeMap<Position, BTreeMap<String, u32>>,
     /// The newest position at which this agent has appended its digest.
     voted: Option<Position>,
     vote_due: Option<Position>,
     corrections_due: bool,
-    is_outvoted: bool,
     /// The first record whose digest the replay did not reproduce, unless it has matched an agent since.
     mismatch: Option<Position>,
     /// The last position at which a record had this instance's digest.
@@ -233,9 +245,7 @@ impl History {
         for command in &mut self.commands {
             command.digest = None;
         }
-        self.polls.clear();
         self.vote_due = None;
-        self.is_outvoted = false;
         self.mismatch = None;
     }
 
@@ -304,23 +314,8 @@ impl History {
         } else if !is_live && !is_reply {
             self.mismatch.get_or_insert(position);
         }
-        if !is_live {
-            return;
-        }
-        let poll = self.polls.entry(position).or_default();
-        poll.extend(other.map(|agent| (agent.to_owned(), digest)));
-        let votes = |digest: &u32| poll.values().filter(|vote| *vote == digest).count();
-        let is_outvoted = poll.values().any(|vote| *vote != own_digest && votes(vote) * 2 > poll.len() + 1);
-        let is_disputed = votes(&own_digest) < poll.len();
-        // One dissenter proves nothing either way.
-        if self.polls.keys().next_back() == Some(&position) && (!is_disputed || is_reply) {
-            self.is_outvoted = is_outvoted;
-        }
-        if is_disputed && self.voted < Some(position) {
+        if is_live && other.is_some() && own_digest != digest && self.voted < Some(position) {
             self.vote_due = self.vote_due.max(Some(position));
-        }
-        if self.polls.len() > KEPT_POLLS {
-            self.polls.pop_first();
         }
     }
 
@@ -354,8 +349,8 @@ impl History {
         let (first, since) = self.unrecorded?;
         let delay = match self.is_writer {
             _ if schedule.is_draining && self.awaits_record() => Duration::ZERO,
-            Some(true) if !self.is_outvoted => RECORD_INTERVAL,
-            _ if schedule.is_last_resort || self.is_outvoted => LAST_RESORT_DELAY,
+            Some(true) if !schedule.is_outvoted => RECORD_INTERVAL,
+            _ if schedule.is_last_resort || schedule.is_outvoted => LAST_RESORT_DELAY,
             Some(_) => TAKEOVER_DELAY + schedule.jitter,
             None => FIRST_RECORD_DELAY + schedule.jitter,
         };
@@ -423,11 +418,6 @@ impl History {
                 self.unrecorded.is_some_and(|(first, _)| first <= newest) || !self.early.is_idle();
             at.elapsed() < FLUSH_TIMEOUT && (is_unrecorded || self.corrections_due || self.vote_due.is_some())
         })
-    }
-
-    /// Whether most agents that reported a digest share another one.
-    pub(super) fn is_outvoted(&self) -> bool {
-        self.is_outvoted
     }
 
     /// The commands that failed in the replay.

@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::core::identity::IdentityKey;
+use super::dispute::{Dispute, StoredDispute};
 use super::schema::{
     ApplyResult, Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
@@ -53,6 +54,7 @@ const ATTEMPTS: &str = "attempts";
 const REPLAY_TARGET: &str = "remembered";
 const MISMATCH: &str = "differs";
 const CONTRADICTIONS: &str = "contradictions";
+const DISPUTE: &str = "dispute";
 const REBOOTED: &str = "rebooted";
 /// The instance that was already listening when a journal from another boot was discarded.
 const SURVIVOR: &str = "survivor";
@@ -85,12 +87,14 @@ pub(crate) struct Journal {
     _lock: FileLock,
 }
 
-/// The part of the journal that belongs to the replay check.
+/// The part of the journal that belongs to the checks.
 pub(super) trait FindingStore: Send + Sync + std::fmt::Debug {
     fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error>;
 
     /// Sets or clears the record of a replay that produced a different digest.
     fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error>;
+
+    fn save_dispute(&self, dispute: Option<&Dispute>) -> Result<(), Error>;
 }
 
 /// Adds the rows of a ledger, whose entries before `unwritten` the journal already has.
@@ -109,6 +113,11 @@ impl FindingStore for Journal {
 
     fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error> {
         self.write(|batch| put_or_remove(batch, MISMATCH, mismatch.as_ref()))
+    }
+
+    fn save_dispute(&self, dispute: Option<&Dispute>) -> Result<(), Error> {
+        let stored = dispute.cloned().map(StoredDispute::V1);
+        self.write(|batch| put_or_remove(batch, DISPUTE, stored.as_ref()))
     }
 }
 
@@ -147,6 +156,7 @@ impl Journal {
                 RESTORING,
                 SURVIVOR,
                 CONTRADICTIONS,
+                DISPUTE,
             ] {
                 batch.remove(row);
             }

@@ -51,8 +51,9 @@ impl Observers {
         &'a mut self,
         checks: &'a mut Checks,
     ) -> impl Iterator<Item = &'a mut (dyn Observer + 'static)> {
-        let built_in: [&mut (dyn Observer + 'static); 6] = [
+        let built_in: [&mut (dyn Observer + 'static); 7] = [
             &mut checks.replay,
+            &mut checks.peers,
             &mut self.rounds,
             &mut checks.state,
             &mut self.streams,

@@ -122,6 +122,7 @@ impl Replica {
         let mut dispatcher = Dispatcher::new(&context, app.clone(), wiring.calls, report, recovered.attempts);
         dispatcher.failures.resume(recovered.intent.as_ref(), max_attempts)?;
         checks.replay.resume(recovered.contradictions, recovered.mismatch);
+        checks.peers.resume(recovered.dispute);
         context.admission.resume(checkpointer.revisions(), checkpointer.checkpoint().map(Checkpoint::next));
 
         let class = context.config.class.clone();

@@ -15,7 +15,6 @@ use crate::features::handover::Handover;
 use crate::features::subscriptions::{AgentFacts, Host, Response};
 use crate::protocol::subscriptions::record::{Event, Record, Step};
 use crate::replica::Handle;
-use crate::snapshot::Snapshots;
 
 /// An event of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +80,6 @@ pub trait Endpoint: Send + Sync {
 
 pub(super) struct SimulatedHost {
     pub(super) replica: Handle,
-    pub(super) snapshots: Snapshots,
     pub(super) handover: Arc<Handover>,
     pub(super) endpoint: Box<dyn Endpoint>,
 }
@@ -89,7 +87,7 @@ pub(super) struct SimulatedHost {
 #[async_trait]
 impl Host for SimulatedHost {
     fn facts(&self) -> AgentFacts {
-        AgentFacts::of(&self.replica, &self.snapshots, Some(&self.handover))
+        AgentFacts::of(&self.replica, Some(&self.handover))
     }
 
     fn may_have_delivered(&self, positions: Range<Position>) -> bool {

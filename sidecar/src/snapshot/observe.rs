@@ -80,7 +80,6 @@ impl Snapshots {
 
     /// Appends this replica's vote in `round`.
     pub(crate) fn vote(&self, round: Position, vote: Vote) {
-        self.0.rounds.lock().own = Some((round, vote.clone()));
         self.0.vote.send_replace(Some((round, vote)));
     }
 

@@ -19,7 +19,7 @@ use super::publish::Published;
 use super::settings::Settings;
 use crate::log::NewEntry;
 use crate::protocol::note::{Content, Note};
-use crate::protocol::rounds::{LEASE, Usage};
+use crate::protocol::rounds::{LEASE, Unconfirmed, Usage};
 use crate::protocol::vote::Vote;
 use crate::util::ambient::{now_ms, random_id};
 
@@ -52,15 +52,20 @@ pub(super) async fn wait_for_events(capture: &Capture) -> Result<(), Error> {
 
 impl Snapshots {
     /// Runs until dropped. `position` returns the replica's position while it is fit to provide a snapshot.
-    /// `is_behind` tells whether it is too far behind to vote in time.
-    pub(crate) async fn run(&self, position: impl Fn() -> Option<Position>, is_behind: impl Fn() -> bool) {
+    /// `is_behind` tells whether it is too far behind to vote in time, and `is_disputed` whether its own vote is not enough.
+    pub(crate) async fn run(
+        &self,
+        position: impl Fn() -> Option<Position>,
+        is_behind: impl Fn() -> bool,
+        is_disputed: impl Fn() -> bool,
+    ) {
         self.enabled().await;
         tokio::join!(
             Box::pin(self.keep_catalog()),
             self.append_votes(),
             Box::pin(self.track_log_start()),
             self.announce_while(is_behind),
-            Box::pin(self.take_when_due(position))
+            Box::pin(self.take_when_due(position, is_disputed))
         );
     }
 
@@ -121,7 +126,7 @@ impl Snapshots {
         self.log()?.append(&entry).await.map_err(Error::failed)
     }
 
-    async fn take_when_due(&self, position: impl Fn() -> Option<Position>) {
+    async fn take_when_due(&self, position: impl Fn() -> Option<Position>, is_disputed: impl Fn() -> bool) {
         let area = self.staging().cloned();
         let volume_bytes = blocking(move || Ok(area?.space()?.size)).await.unwrap_or(u64::MAX);
         let started = now_ms();
@@ -139,7 +144,7 @@ impl Snapshots {
                 continue;
             }
             let Some(after) = due() else { continue };
-            let result = Box::pin(self.take(after)).await;
+            let result = Box::pin(self.take(after, &is_disputed)).await;
             self.0.busy.store(false, Ordering::Relaxed);
             self.0.rounds.lock().token = None;
             if let Err(error) = result {
@@ -186,7 +191,7 @@ impl Snapshots {
     }
 
     /// Asks to take the next snapshot, and takes it unless another agent asked first.
-    async fn take(&self, after: Position) -> Result<(), Error> {
+    async fn take(&self, after: Position, is_disputed: impl Fn() -> bool) -> Result<(), Error> {
         let token = random_id().simple().to_string();
         let (request, elected) = oneshot::channel();
         self.0.rounds.lock().token = Some(token.clone());
@@ -202,7 +207,7 @@ impl Snapshots {
         let save = async {
             let log_start = self.log()?.earliest().await.ok();
             let capture = capture.await.map_err(|_| Error::failed("the replica stopped"))??;
-            self.confirm_vote(&capture).await?;
+            self.confirm_vote(&capture, is_disputed).await?;
             wait_for_events(&capture).await?;
             self.publish(Arc::new(capture), log_start).await
         };
@@ -228,7 +233,11 @@ impl Snapshots {
     }
 
     /// Waits for the votes of the other agents, and fails if this replica is not in the majority.
-    async fn confirm_vote(&self, Capture { id, vote, .. }: &Capture) -> Result<(), Error> {
+    async fn confirm_vote(
+        &self,
+        Capture { id, vote, .. }: &Capture,
+        is_disputed: impl Fn() -> bool,
+    ) -> Result<(), Error> {
         let agent = self.settings().map(|settings| settings.agent).unwrap_or_default();
         let started = Instant::now();
         let mut voted = None;
@@ -236,8 +245,14 @@ impl Snapshots {
             // Time counts from this agent's own vote, because a replica that is behind sees no others either.
             if self.0.rounds.lock().has_voted(id.position, &agent) {
                 let waited = voted.get_or_insert_with(Instant::now).elapsed();
-                if let Some(verdict) = self.0.rounds.lock().confirms(id.position, &agent, vote, waited) {
-                    return verdict.map_err(Error::failed);
+                let is_disputed = is_disputed();
+                let rounds = self.0.rounds.lock();
+                match rounds.confirms(id.position, &agent, vote, waited) {
+                    Some(Ok(())) if is_disputed && !rounds.is_seconded(id.position, &agent, vote) => {
+                        return Err(Error::failed(Unconfirmed::Disputed));
+                    }
+                    Some(verdict) => return verdict.map_err(Error::failed),
+                    None => {}
                 }
             } else if started.elapsed() > REPLICA_TIMEOUT {
                 return Err(Error::failed("the replica did not reach the votes of the other agents"));

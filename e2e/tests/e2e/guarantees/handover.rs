@@ -7,8 +7,8 @@ mod resync;
 mod scenarios;
 mod timeline;
 
-use anyhow::Result;
-use decree_e2e::client::Client;
+use anyhow::{Context, Result};
+use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::{Agent, is_serving};
 use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::fixtures::manifests::APPROVER_PORT;
@@ -35,6 +35,29 @@ fn a_stateful_set_is_released_and_rolled_back_without_a_failed_request() -> Resu
 #[ignore = "needs a cluster: cargo verify"]
 fn recreate_keeps_every_decision_with_kafka() -> Result<()> {
     run(Workload::Recreate, Backend::Kafka, Retries::Allowed, lower)
+}
+
+/// Pod 0 stops last, so it would save the final snapshot. Its responses stay equal to those of the others.
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_diverged_first_pod_does_not_win_when_a_stateful_set_scales_to_zero() -> Result<()> {
+    run(Workload::StatefulSet, Backend::Kafka, Retries::Allowed, |release| {
+        let namespace = release.namespace;
+        let first = format!("{ENGINE}-0");
+        let agents = release.wait_rolled_out()?;
+        let agent = agents.iter().find(|agent| agent.pod == first).context("find pod 0")?;
+        let forged = json!([{"position": 0, "approved": true}]).to_string();
+        let bypass = Request { body: forged, ..Request::post_token("/restore", "bypass") };
+        agent.application(APPROVER_PORT).send(&bypass)?.json()?;
+        namespace.wait_engine_message(ENGINE, "Diverged", &[&first], TIMEOUT)?;
+
+        let workload = format!("statefulset/{ENGINE}");
+        namespace.scale(&workload, 0)?;
+        namespace.wait("all pods to stop", TIMEOUT, || {
+            Ok(namespace.agent_pods(ENGINE)?.is_empty().then_some(()))
+        })?;
+        namespace.scale(&workload, agents.len())
+    })
 }
 
 /// The final snapshot must precede the seal of the log.

@@ -62,6 +62,16 @@ pub(crate) fn load_instruction(
     sensitive(format!("{} load {time} {entropy}", hook.generator))
 }
 
+fn status_message(status: StatusCode) -> String {
+    format!("the application responded with status {}", status.as_u16())
+}
+
+/// Whether an error of [`StateConnection::save`] is how servers respond to a route that they do not have.
+pub(crate) fn is_missing_route(error: &str) -> bool {
+    let statuses = [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED, StatusCode::NOT_IMPLEMENTED];
+    statuses.into_iter().any(|status| error.ends_with(&status_message(status)))
+}
+
 impl StateConnection {
     pub(super) async fn open(settings: Settings, hook_token: Option<HeaderValue>) -> Result<Self, String> {
         let failed = |error: &dyn std::fmt::Display| format!("cannot connect to the application: {error}");
@@ -79,7 +89,7 @@ impl StateConnection {
         let (head, mut body) = self.send(request, limit).await.map_err(failed)?.into_parts();
         // Any other status, even 204 or 206, would not carry the whole state.
         if head.status != StatusCode::OK {
-            return Err(failed(format!("the application responded with status {}", head.status.as_u16())));
+            return Err(failed(status_message(head.status)));
         }
         let mut length = 0;
         while let Some(frame) =

@@ -279,6 +279,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
         Content::Behind {}
         | Content::Ballot(_)
         | Content::KeepsUp(_)
+        | Content::Standing(_)
         | Content::SnapshotRejected { .. }
         | Content::Handover(_) => false,
     };

@@ -73,7 +73,7 @@ struct Claims {
 pub(crate) struct ReplicaView {
     /// `None` until the replica is open.
     pub(crate) state: Option<State>,
-    /// Its outcomes differ from those of a majority of the class, or from the history.
+    /// Its outcomes are disputed, or differ from the history.
     pub(crate) is_wrong: bool,
     /// Its revision is not the active one. An agent that is paused for a handover is still active.
     pub(crate) is_inactive: bool,

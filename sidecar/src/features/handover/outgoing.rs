@@ -3,7 +3,7 @@
 use decree_wire::position::Position;
 
 use super::resync::why_not_chosen;
-use super::{Handover, Holding, View};
+use super::{Handover, Holding, View, provider};
 use crate::protocol::note::HandoverNote;
 use crate::protocol::revisions::Phase;
 use crate::protocol::snapshot_key::SnapshotKey;
@@ -31,7 +31,6 @@ pub(super) async fn stop(
     replica.set_idle();
     let has_kept_state = handover.view().holding == Holding::StateOf(Some(begin));
     if has_kept_state {
-        handover.snapshots.forget_vote();
         replica.forget_differences()?;
     }
     Ok(())
@@ -59,6 +58,9 @@ async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: P
     handover.announce(begin, HandoverNote::Stopped { begin, position, vote: vote.0.clone() }).await;
     let elected = Phase::Saving(agent, position);
     handover.wait(|view: &View| view.open(begin).is_some_and(|open| open.phase == elected)).await;
+    if let Some(why) = provider::objection(replica.dispute(), handover, begin, &vote).await {
+        return handover.abort(begin, &why).await;
+    }
     let key = handover.view().revisions.snapshot_at(position);
     // A class that is blocked right after an earlier handover's position still has that snapshot.
     if !handover.snapshots.has(key)

@@ -29,6 +29,8 @@ pub(super) struct Quorum {
     /// The round in which this agent first saw the term.
     pub(super) term_round: u64,
     sender: Option<String>,
+    /// A ballot before this position has another digest. The replica records the dispute once it reads that ballot.
+    differed_before: Position,
     /// Another agent has asked for a ballot.
     pub(super) is_asked: bool,
     /// The session can read the log. Ballots that it cannot read back would never end.
@@ -90,26 +92,36 @@ impl Quorum {
         }
     }
 
-    /// Compares the votes that this replica has reached.
-    pub(super) fn compare(&mut self, pending: &Pending) {
+    /// Compares the votes that this replica has reached. Their ballots are before `read`.
+    pub(super) fn compare(&mut self, pending: &Pending, read: Position) {
         for Peer { ahead, agreed, .. } in self.peers.values_mut() {
             let reached = ahead.drain(..ahead.partition_point(|vote| vote.next <= pending.next));
-            let matching = reached.filter(|vote| pending.vote_at(vote.next) == Some(*vote));
-            *agreed = matching.map(|vote| vote.next).fold(*agreed, Position::max);
+            for vote in reached {
+                match pending.vote_at(vote.next) {
+                    Some(own) if own == vote => *agreed = vote.next.max(*agreed),
+                    Some(_) => self.differed_before = read,
+                    None => {}
+                }
+            }
         }
     }
 
     /// Forgets every agreement, because the replica starts over.
     pub(super) fn reset(&mut self) {
+        self.differed_before = Position(0);
         for peer in self.peers.values_mut() {
             peer.agreed = Position(0);
         }
     }
 
     /// The position before which a majority has the digest of this replica, whose next position is `next`.
-    pub(super) fn confirmed(&self, next: Position) -> Option<Position> {
+    pub(super) fn confirmed(&self, next: Position, is_disputed: bool) -> Option<Position> {
         let voters = self.peers.values().filter(|peer| peer.is_voter);
         let mut agreed: Vec<_> = voters.map(|peer| peer.agreed).chain([next]).collect();
+        // The agent that differed still counts, although it is gone or catching up.
+        if agreed.len() == 1 && (is_disputed || next < self.differed_before) {
+            agreed.push(Position(0));
+        }
         agreed.sort_unstable();
         self.has_joined().then(|| agreed[(agreed.len() - 1) / 2])
     }

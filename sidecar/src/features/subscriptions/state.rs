@@ -9,6 +9,7 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::subscription::{Subscription, SubscriptionReport};
 
+use super::AgentFacts;
 use super::pending::Pending;
 use super::quorum::Quorum;
 use super::selection::CommandEvents;
@@ -72,7 +73,7 @@ impl State {
     /// Takes the replica's position and digest after an entry, and the ledger if the entry changed it.
     pub(crate) fn advance(&mut self, at: DigestVote, ledger: Option<&Ledger>) {
         self.pending.advance(at);
-        self.quorum.compare(&self.pending);
+        self.quorum.compare(&self.pending, self.next);
         if let Some(ledger) = ledger {
             self.applied = ledger.clone();
             if at.next > self.next {
@@ -154,9 +155,9 @@ impl State {
     ///
     /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
     /// their queues first, so a long queue needs no majority up to a reset. Nor does an agent that a resync has chosen.
-    pub(super) fn confirmed(&self, is_chosen: bool) -> Option<Position> {
-        let agreed = self.quorum.confirmed(self.pending.next)?;
-        if is_chosen {
+    pub(super) fn confirmed(&self, facts: AgentFacts) -> Option<Position> {
+        let agreed = self.quorum.confirmed(self.pending.next, facts.is_disputed)?;
+        if facts.is_chosen {
             Some(self.pending.next)
         } else if self.pending.has_backlog() {
             Some(agreed.max(self.digests_reset_at.min(self.pending.next)))
@@ -181,7 +182,7 @@ impl State {
         let passed = ballot.lacks.filter(|last| *last < self.pending.next);
         self.pending.last_command = self.pending.last_command.max(passed);
         self.quorum.observe(agent, ballot, entry.log_time);
-        self.quorum.compare(&self.pending);
+        self.quorum.compare(&self.pending, self.next);
         true
     }
 

@@ -16,7 +16,6 @@ use crate::features::handover::Handover;
 use crate::log::Log;
 use crate::protocol::subscriptions::record::Event;
 use crate::replica::Handle;
-use crate::snapshot::Snapshots;
 use crate::upstream::Upstreams;
 
 /// How long a stopping agent waits for its subscriptions, before SIGTERM and after it.
@@ -28,7 +27,6 @@ const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct AgentHost<'a> {
     pub(crate) subscriptions: &'a Subscriptions,
     pub(crate) replica: &'a Handle,
-    pub(crate) snapshots: &'a Snapshots,
     pub(crate) handover: Option<&'a Handover>,
     pub(crate) webhooks: &'a Webhooks,
     pub(crate) upstreams: &'a Upstreams,
@@ -37,7 +35,7 @@ pub(crate) struct AgentHost<'a> {
 #[async_trait]
 impl Host for AgentHost<'_> {
     fn facts(&self) -> AgentFacts {
-        AgentFacts::of(self.replica, self.snapshots, self.handover)
+        AgentFacts::of(self.replica, self.handover)
     }
 
     fn may_have_delivered(&self, positions: Range<Position>) -> bool {

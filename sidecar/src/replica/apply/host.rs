@@ -154,6 +154,10 @@ impl Outgoing for ReplicaHost<'_> {
         Some((round.last.position, vote))
     }
 
+    fn dispute(&self) -> Option<String> {
+        self.pipeline.checks.peers.objection()
+    }
+
     async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error> {
         self.round()?.save(key, Some(vote)).await
     }
@@ -164,6 +168,7 @@ impl Outgoing for ReplicaHost<'_> {
 
     fn forget_differences(&mut self) -> Result<(), Halt> {
         self.pipeline.checks.state.forget_results();
+        self.pipeline.checks.peers.forget()?;
         Ok(self.pipeline.checks.replay.forget_differences()?)
     }
 }

@@ -1,6 +1,6 @@
 //! Hashes the application's state between two entries, for `app.stateCheck`.
 //!
-//! Agents must check at the same positions, without a log entry for it. Under load, they check wherever log time
+//! Agents must check at the same positions, without a log entry that tells them to. Under load, they check wherever log time
 //! crosses a multiple of the interval. Idle agents are all at the log's end, and check once per interval.
 
 use std::time::Duration;
@@ -12,7 +12,9 @@ use tokio::time::Instant;
 
 use super::server_header;
 use super::state_checker::{Ignored, StateChecker};
+use crate::app::http::state::is_missing_route;
 use crate::app::instance::InstanceId;
+use crate::protocol::note::{Content, Note};
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::diagnosis;
@@ -30,6 +32,8 @@ pub(crate) struct StateChecks {
     polled_at: Option<Position>,
     /// The last result, until a delivery may have changed the state.
     expected: Option<(InstanceId, StateHash)>,
+    /// The path of the last successful check.
+    served_path: Option<String>,
     ignored: Ignored,
 }
 
@@ -42,6 +46,13 @@ impl Observer for StateChecks {
         self.adopt(applied.entry.settings_after());
         if applied.entry.resets_digest() {
             self.forget_results();
+        }
+        // Idle agents check one after another, and each then appends a note. The operator compares only equal positions.
+        if self.expected.is_some()
+            && matches!(applied.note, Some(Note { content: Content::Standing(_), .. }))
+            && let Some(published) = &mut self.findings.lock().state_hash
+        {
+            published.position = applied.entry.position();
         }
         // No state check would notice a worker's restart.
         if let Some(server) =
@@ -70,6 +81,7 @@ impl StateChecks {
             last_check: None,
             polled_at: None,
             expected: None,
+            served_path: None,
             ignored: Ignored::default(),
         }
     }
@@ -112,6 +124,19 @@ impl StateChecks {
         Ok(StateHash { position, path, hash: hash? })
     }
 
+    /// Whether `instance` had another state at its previous check, and has received no command since.
+    pub(crate) fn has_changed(&self, instance: &InstanceId, found: &StateHash) -> bool {
+        self.expected.as_ref().is_some_and(|(same, before)| {
+            same == instance && before.path == found.path && before.hash != found.hash
+        })
+    }
+
+    /// Whether a check's `error` means that the application has no such route. A 404 after an earlier success does not,
+    /// because the application may have lost its state.
+    pub(crate) fn lacks_route(&self, error: &str) -> bool {
+        is_missing_route(error) && self.served_path != self.path()
+    }
+
     /// Publishes what [`Self::hash`] got from `instance`.
     pub(crate) fn report(
         &mut self,
@@ -121,12 +146,11 @@ impl StateChecks {
         let found = found.inspect_err(|why| {
             self.findings.update(|findings| findings.warn(diagnosis::state_check_failed(why)))
         })?;
-        let differs = |(same, before): &(InstanceId, StateHash)| {
-            *same == instance && before.path == found.path && before.hash != found.hash
-        };
+        let has_changed = self.has_changed(&instance, &found);
+        self.served_path = Some(found.path.clone());
         self.findings.update(|findings| {
             findings.clear_warning(reason::STATE_CHECK_FAILED);
-            if self.expected.as_ref().is_some_and(differs) {
+            if has_changed {
                 findings.warn(diagnosis::state_changed(&found.path, found.position));
             }
             findings.state_hash = Some(found.clone());

@@ -27,7 +27,13 @@ impl HistoryView<'_> {
 
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
-        self.state.history.read().is_outvoted() || self.state.status.read().findings.contradiction.is_some()
+        let findings = &self.state.status.read().findings;
+        findings.is_outvoted || findings.contradiction.is_some()
+    }
+
+    /// Whether the application is [disputed](crate::replica::dispute), so that it may not speak for its class alone.
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.state.status.read().findings.is_disputed
     }
 
     /// The last commands that the current application instance has answered, oldest first.

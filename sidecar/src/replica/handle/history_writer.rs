@@ -1,4 +1,4 @@
-//! Appends the history records that are due.
+//! Appends the history records and votes that are due.
 
 use std::time::Duration;
 
@@ -29,14 +29,15 @@ pub(crate) struct HistoryWriter<'a> {
 
 impl HistoryWriter<'_> {
     /// Runs until dropped.
-    pub(crate) async fn run(&self, is_draining: impl Fn() -> bool, is_outvoted: impl Fn() -> bool) {
+    pub(crate) async fn run(&self, is_draining: impl Fn() -> bool) {
         let state = self.replica.state();
         let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
         loop {
-            while state.history.read().is_idle() {
+            while state.history.read().is_idle() && state.history.standing.lock().is_none() {
                 state.history.changed.notified().await;
             }
             sleep(POLL_INTERVAL).await;
+            self.append_standing().await;
             // A replica that halted for its log may be connected to another one by now.
             let (is_following, is_behind) = self.replica.with_progress(|progress| {
                 let is_stuck = progress.poisoned.is_some() || progress.withheld.is_some();
@@ -47,24 +48,38 @@ impl HistoryWriter<'_> {
                     progress.lag_ms > Some(MAX_LAG_MS),
                 )
             });
-            let is_last_resort = is_behind || is_outvoted();
-            let schedule = Schedule { jitter, is_last_resort, is_draining: is_draining() };
+            let is_outvoted = state.status.read().findings.is_outvoted;
+            let schedule =
+                Schedule { jitter, is_last_resort: is_behind, is_outvoted, is_draining: is_draining() };
             let Some(mut record) = is_following.then(|| state.history.read().due(schedule)).flatten() else {
                 continue;
             };
             let settings = self.replica.log().settings();
             record.skips =
                 settings.map_or(0, |settings| settings.skips_up_to(&state.skips.borrow(), record.last));
-            let content = Content::History(record.clone());
-            let note = Note { agent: self.agent.into(), class: self.class.into(), content };
-            match self.log.append(&note.entry()).await {
-                Ok(_) => state.history.write().appended(&record),
-                Err(error) => {
-                    // An unavailable log is reported elsewhere.
-                    tracing::debug!(%error, "cannot append a history record");
-                    sleep(RETRY_DELAY).await;
-                }
+            if self.append(Content::History(record.clone())).await {
+                state.history.write().appended(&record);
             }
         }
+    }
+
+    /// Only an active agent that follows the log votes.
+    async fn append_standing(&self) {
+        let waiting = &self.replica.state().history.standing;
+        let Some(standing) = waiting.lock().clone() else { return };
+        let is_running = self.replica.with_progress(|progress| progress.state == State::Running);
+        if !is_running || self.append(Content::Standing(standing.clone())).await {
+            waiting.lock().take_if(|waiting| *waiting == standing);
+        }
+    }
+
+    /// Returns whether the note is committed, and pauses if it is not.
+    async fn append(&self, content: Content) -> bool {
+        let note = Note { agent: self.agent.into(), class: self.class.into(), content };
+        let Err(error) = self.log.append(&note.entry()).await else { return true };
+        // An unavailable log is reported elsewhere.
+        tracing::debug!(%error, "cannot append a history record or a vote");
+        sleep(RETRY_DELAY).await;
+        false
     }
 }

@@ -81,8 +81,8 @@ async fn the_status_that_the_client_saw_takes_precedence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_in_a_minority_is_outvoted_and_does_not_discredit_a_correct_replay() {
-    for (digests, is_outvoted) in [([8, 8], true), ([8, 9], false)] {
+async fn a_writer_in_a_minority_gets_replies_and_does_not_discredit_a_correct_replay() {
+    for digests in [[8, 8], [8, 9]] {
         let mut writer = instance(&[200], 7, true);
         let mut replay = instance(&[200], 8, false);
         let record = append(&mut writer).await;
@@ -92,11 +92,11 @@ async fn a_writer_in_a_minority_is_outvoted_and_does_not_discredit_a_correct_rep
             let mut other = instance(&[200], digest, true);
             other.observe(&record, Some("a"), 0);
             let reply = append(&mut other).await;
-            assert!(other.is_idle() && !other.is_outvoted());
+            assert!(other.is_idle() && reply.digest == Some(digest));
             writer.observe(&reply, Some(name), 0);
             replay.observe(&reply, Some(name), 0);
         }
-        assert_eq!((writer.is_outvoted(), writer.is_idle(), replay.mismatch()), (is_outvoted, true, None));
+        assert_eq!((writer.is_idle(), replay.mismatch()), (true, None));
     }
 }
 

@@ -11,7 +11,7 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DISPUTE, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
     REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS, SURVIVOR,
     TOTALS, format, put,
 };
@@ -20,6 +20,7 @@ use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
+use crate::replica::dispute::{Dispute, StoredDispute};
 use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
@@ -38,6 +39,7 @@ pub(crate) struct Recovered {
     pub(crate) replay_target: Option<ReplayTarget>,
     pub(crate) mismatch: Option<DigestMismatch>,
     pub(crate) contradictions: Vec<Contradiction>,
+    pub(crate) dispute: Option<Dispute>,
     /// A journal from another boot was discarded when this one was created.
     pub(crate) rebooted: bool,
     /// The instance that may hold the commands of that journal.
@@ -132,6 +134,7 @@ impl Journal {
             replay_target: journal.row(REPLAY_TARGET)?,
             mismatch: journal.row(MISMATCH)?,
             contradictions: journal.row(CONTRADICTIONS)?.unwrap_or_default(),
+            dispute: journal.row(DISPUTE)?.map(|StoredDispute::V1(dispute)| dispute),
             rebooted: journal.row(REBOOTED)?.unwrap_or_default(),
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),

@@ -6,7 +6,8 @@ use decree_wire::settings::Dedup;
 use super::store::Batch;
 use super::window::WindowRow;
 use super::{
-    ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint, put_subscriptions,
+    ATTEMPTS, DISPUTE, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint,
+    put_subscriptions,
 };
 use crate::replica::core::applied::Applied;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags, DigestMismatch, Retained};
@@ -146,6 +147,9 @@ fn put_log_state(
     }
     if let Some(schedules) = &entry.schedules {
         put(batch, SCHEDULES, &**schedules)?;
+    }
+    if entry.resets_digest() {
+        batch.remove(DISPUTE);
     }
     match update.mismatch.filter(|mismatch| mismatch.position == entry.position()) {
         Some(mismatch) => put(batch, MISMATCH, &mismatch)?,

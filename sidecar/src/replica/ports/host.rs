@@ -78,6 +78,9 @@ pub(crate) trait Outgoing: Saving {
     /// The checkpoint's position and the vote on the state there. `None` if the replica cannot provide a snapshot.
     async fn vote(&mut self) -> Option<(Position, Vote)>;
 
+    /// A clause that says why that vote is not enough by itself, if the state is disputed.
+    fn dispute(&self) -> Option<String>;
+
     /// Stores a snapshot of the state for which `vote` was cast.
     async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error>;
 

@@ -241,7 +241,7 @@ impl Installation<'_> {
         {
             dispatcher.wait_for_instance(self.stop).await?;
             checks.state.delivering();
-            let hashing = hash_state(self.context, dispatcher, &mut checks.state, expected.position);
+            let hashing = hash_state(self.context, dispatcher, checks, expected.position);
             let hashed = self.stop.run_until_cancelled(hashing).await;
             match hashed.ok_or(Halt::Stopped)? {
                 Ok(Some(found)) if found.path == expected.path && found.hash != expected.hash => {

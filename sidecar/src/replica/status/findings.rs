@@ -8,6 +8,9 @@ pub(crate) struct Findings {
     /// How the application contradicts the history. The replica counts as halted once it has reached its head.
     pub(crate) contradiction: Option<Trouble>,
     pub(crate) suspicion: Option<Trouble>,
+    /// See [`crate::replica::dispute::Dispute`].
+    pub(crate) is_disputed: bool,
+    pub(crate) is_outvoted: bool,
     pub(crate) state_hash: Option<StateHash>,
     pub(super) warnings: Vec<Trouble>,
 }

@@ -38,8 +38,8 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
     // Unlike `join!`, this polls only the task that was woken.
     let mut tasks = FuturesUnordered::from_iter([
         importing.boxed(),
-        features.snapshots.run(snapshot_position, is_behind).boxed(),
-        writer.run(|| agent.phase() != Phase::Running, || features.snapshots.is_outvoted()).boxed(),
+        features.snapshots.run(snapshot_position, is_behind, || replica.history().is_disputed()).boxed(),
+        writer.run(|| agent.phase() != Phase::Running).boxed(),
         lag_check.run().boxed(),
         scheduler.run().boxed(),
         features.handover.run(replica, agent.shutdown().wait_for(Phase::Draining)).boxed(),

@@ -37,12 +37,11 @@ async fn emit_as_configured(agent: &Agent) {
     let replica = || {
         let Some(engine) = agent.engine() else { return ReplicaView::default() };
         let features = agent.features();
-        let AgentFacts { is_wrong, is_inactive, .. } =
-            AgentFacts::of(&engine.replica, &features.snapshots, features.handover.get());
+        let facts = AgentFacts::of(&engine.replica, features.handover.get());
         ReplicaView {
             state: Some(engine.replica.with_progress(|progress| progress.state)),
-            is_wrong,
-            is_inactive,
+            is_wrong: !facts.may_speak_alone(),
+            is_inactive: facts.is_inactive,
         }
     };
     let mut config_updates = agent.config_updates();

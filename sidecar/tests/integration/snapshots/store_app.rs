@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering::SeqCst};
 
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
@@ -40,6 +40,8 @@ pub(super) struct AppState {
     /// Delays `GET /state` until it is cleared.
     pub(super) holds_reads: AtomicBool,
     pub(super) reads: AtomicUsize,
+    /// Unless it is 0, `GET /check` responds with this status instead of the state.
+    pub(super) check_status: AtomicU16,
     pub(super) fails_imports: AtomicBool,
     /// Makes `POST /data/poison` succeed.
     pub(super) is_fixed: AtomicBool,
@@ -63,6 +65,7 @@ impl StoreApp {
             .route("/data/poison", post(poison))
             .route("/data/stream", post(subscribe))
             .route("/state", get(read_all))
+            .route("/check", get(check))
             .route("/snapshot", get(save))
             .route("/restore", post(load))
             .layer(DefaultBodyLimit::disable())
@@ -112,6 +115,13 @@ async fn read_all(State(app): State<Arc<AppState>>) -> Json<Data> {
     app.reads.fetch_add(1, SeqCst);
     until_cleared(&app.holds_reads).await;
     Json(app.data.lock().clone())
+}
+
+async fn check(State(app): State<Arc<AppState>>) -> Result<Json<Data>, StatusCode> {
+    match app.check_status.load(SeqCst) {
+        0 => Ok(Json(app.data.lock().clone())),
+        status => Err(StatusCode::from_u16(status).unwrap()),
+    }
 }
 
 async fn until_cleared(flag: &AtomicBool) {

@@ -102,6 +102,7 @@ pub(super) fn agents(
             .chain(FEATURE_TROUBLES.into_iter().filter_map(|reason| feature_warning(&views, reason)))
             .chain(diverged)
             .chain(state_changed(&applying))
+            .chain(disputed(&applying, view))
             .chain(volumes::volume_warnings(view))
             .collect(),
     }
@@ -192,6 +193,16 @@ fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
 /// Warns about applications whose state changed without a command. This needs no second agent.
 fn state_changed(views: &[&AgentView]) -> Option<Alert> {
     feature_warning(views, reason::STATE_CHANGED).map(|alert| Alert { reason: "Diverged", ..alert })
+}
+
+/// Warns about agents that differed from pods that are gone. Any other difference has a more precise warning.
+fn disputed(views: &[&AgentView], view: &View) -> Option<Alert> {
+    let is_unexplained = |agent: &&AgentView| {
+        !matches!(view.agreement.get(&agent.class), Some(Agreement::Diverged { .. }))
+            && agent.lasting.iter().all(|trouble| trouble.reason != reason::STATE_CHANGED)
+    };
+    let unexplained: Vec<_> = views.iter().copied().filter(is_unexplained).collect();
+    feature_warning(&unexplained, reason::DISPUTED).map(|alert| Alert { reason: "Diverged", ..alert })
 }
 
 /// Warns about live agents whose requests Kafka rejects.
@@ -310,6 +321,15 @@ mod tests {
         let pod = heartbeat.pod.clone();
         let class = heartbeat.class.clone();
         (uid.into(), AgentView { pod, class, liveness, heartbeat: Some(heartbeat), lasting: vec![] })
+    }
+
+    #[test]
+    fn a_disputed_agent_has_diverged_although_the_other_pod_is_gone() {
+        let (uid, mut alone) = agent("a", Liveness::Live, 9, 0);
+        alone.lasting = vec![Trouble { reason: reason::DISPUTED.into(), message: "It differed.".into() }];
+        let view = View { agents: [(uid, alone)].into(), ..View::default() };
+        let alert = agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts.remove(0);
+        assert_eq!((alert.reason, alert.message.as_str()), ("Diverged", "It differed. Reported by opa-a."));
     }
 
     #[test]

@@ -76,13 +76,15 @@ pub(super) struct Endpoint {
     pub(super) request: Option<subscription::Request>,
     pub(super) requests: Vec<(Instant, Event)>,
     pub(super) is_paused: bool,
+    pub(super) is_disputed: bool,
     pub(super) held: Option<Position>,
 }
 
 #[async_trait]
 impl Host for Mutex<Endpoint> {
     fn facts(&self) -> AgentFacts {
-        AgentFacts { can_vote: true, held: self.lock().held, ..AgentFacts::default() }
+        let Endpoint { held, is_disputed, .. } = *self.lock();
+        AgentFacts { can_vote: true, held, is_disputed, ..AgentFacts::default() }
     }
 
     fn may_have_delivered(&self, _: Range<Position>) -> bool {

@@ -85,6 +85,18 @@ async fn neither_a_tied_nor_a_minority_digest_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disputed_agent_sends_an_event_only_once_another_agrees() {
+    let mut engine = Engine::with_endpoint(&[1]).await;
+    engine.endpoint.lock().is_disputed = true;
+    let cause = engine.propose().await;
+    wait(60).await;
+    assert_eq!(engine.posted(), []);
+    engine.add_agent(1, Position(0));
+    wait(20).await;
+    assert_eq!(engine.posted(), [cause]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_held_command_has_no_event_until_it_is_released() {
     let engine = Engine::with_endpoint(&[1]).await;
     let causes = [engine.propose().await, engine.propose().await];

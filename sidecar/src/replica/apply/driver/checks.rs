@@ -25,6 +25,12 @@ impl Driver<'_> {
         if self.pipeline.checks.state.poll(position) && self.context.state.reached() {
             self.check_state().await;
         }
+        if let Some(position) = position
+            && self.context.state.reached()
+        {
+            let checks = &mut self.pipeline.checks;
+            checks.peers.poll(position, checks.state.interval_ms().is_some());
+        }
         Ok(())
     }
 
@@ -54,7 +60,7 @@ impl Driver<'_> {
         let is_healthy = self.context.state.status.progress().application == ApplicationHealth::Healthy;
         // Two revisions have a state at a handover's position, and may export it differently.
         if is_healthy && self.context.admission.origin() != Some(position) {
-            let hashing = hash_state(self.context, dispatcher, &mut checks.state, position);
+            let hashing = hash_state(self.context, dispatcher, checks, position);
             // A failure has been reported as a warning.
             let _ = self.stop.run_until_cancelled(hashing).await;
         }

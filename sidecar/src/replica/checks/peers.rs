@@ -1,0 +1,295 @@
+//! Compares the application with every vote of another agent in the log, and keeps its [dispute](crate::replica::dispute).
+//!
+//! History records, ballots, snapshot rounds and handovers all carry votes. They leave gaps: an idle class appends none,
+//! and few have the state. Agents fill those with [`Standing`] notes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::comparison::StateHash;
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+use decree_wire::snapshot::{SnapshotEntry, Step};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::protocol::note::{Content, HandoverNote, Note, Standing};
+use crate::protocol::vote::Vote;
+use crate::replica::core::applied::Applied;
+use crate::replica::diagnosis;
+use crate::replica::dispute::timeline::Timeline;
+use crate::replica::dispute::{Aspect, Dispute, MAX_PEERS, Peers, Point};
+use crate::replica::history::SharedHistory;
+use crate::replica::journal::{Error, FindingStore};
+use crate::replica::ports::observer::{Observer, Reset};
+use crate::replica::schema::ApplyResult;
+use crate::replica::status::Findings;
+use crate::replica::status::publisher::Writer;
+
+/// Bounds of the pause between a disputed agent's requests for votes.
+const MIN_ASK_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_ASK_INTERVAL: Duration = Duration::from_secs(300);
+/// The agents of a majority are disputed too, until they have read each other's votes.
+const REPORT_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct PeerCheck {
+    /// The pod's name.
+    agent: String,
+    history: Arc<SharedHistory>,
+    store: Arc<dyn FindingStore>,
+    findings: Writer<Findings>,
+    instance: Instance,
+    /// Whether replayed votes can dispute the instance. They do if it was running when they were cast, or if its
+    /// predecessor was disputed. Otherwise they may be from an earlier version, and only lead to a request for new ones.
+    counts_replayed_votes: bool,
+}
+
+/// What a rebuild, a resync or a reset of the digests discards.
+#[derive(Debug)]
+struct Instance {
+    timeline: Timeline,
+    peers: Peers,
+    /// Each agent's last vote with a state. This agent may check that state later.
+    state_votes: BTreeMap<String, (Position, Vote)>,
+    /// The digest with which the sidecar restarted. It cannot compare votes on earlier positions.
+    resumed_digest: Option<u32>,
+    /// The dispute in the journal, and since when this process has known of one.
+    dispute: Option<Dispute>,
+    disputed_since: Option<Instant>,
+    must_ask: bool,
+    must_reply: bool,
+    /// When this agent last asked because of its dispute, and how long it pauses from then.
+    backoff: Option<(Instant, Duration)>,
+    had_support: bool,
+}
+
+impl Instance {
+    fn new() -> Self {
+        Self {
+            timeline: Timeline::default(),
+            peers: Peers::new(None),
+            state_votes: BTreeMap::new(),
+            resumed_digest: None,
+            dispute: None,
+            disputed_since: None,
+            must_ask: false,
+            must_reply: false,
+            backoff: None,
+            had_support: false,
+        }
+    }
+
+    fn compare(&mut self, agent: &str, position: Position, vote: &Vote, can_dispute: bool) {
+        let Some(digest) = vote.digest_prefix() else { return };
+        let Some(span) = self.timeline.span_of(position) else {
+            self.must_ask |= self.resumed_digest.take_if(|resumed| *resumed != digest).is_some();
+            return;
+        };
+        let own = self.timeline.vote(span);
+        let (aspect, difference) = match own.states(vote) {
+            _ if digest != span.digest => (Aspect::Digest, Some(digest.into())),
+            Some((own, other)) => (Aspect::State, (own != other).then(|| xxh3_64(other.as_bytes()))),
+            None => (Aspect::Digest, None),
+        };
+        let point = Point { position: span.start, aspect };
+        match difference {
+            None => self.peers.agree(agent, point),
+            Some(value) if can_dispute => self.peers.differ(agent, point, value),
+            Some(_) => self.must_ask = true,
+        }
+    }
+
+    fn keep_state_vote(&mut self, agent: &str, position: Position, vote: Vote) {
+        if self.state_votes.len() >= MAX_PEERS {
+            let oldest = self.state_votes.values().map(|(position, _)| *position).min();
+            self.state_votes.retain(|_, (position, _)| Some(*position) > oldest);
+        }
+        self.state_votes.insert(agent.to_owned(), (position, vote));
+    }
+
+    /// Whether to ask the other agents for their votes now.
+    fn take_request(&mut self) -> bool {
+        let has_support = self.peers.has_support();
+        let has_new_support = !std::mem::replace(&mut self.had_support, has_support) && has_support;
+        if self.dispute.is_none() || has_new_support {
+            self.backoff = None;
+        }
+        if self.dispute.is_some() && self.backoff.is_none_or(|(since, pause)| since.elapsed() >= pause) {
+            let pause = self.backoff.map_or(MIN_ASK_INTERVAL, |(_, pause)| MAX_ASK_INTERVAL.min(pause * 2));
+            self.backoff = Some((Instant::now(), pause));
+            self.must_ask = true;
+        }
+        std::mem::take(&mut self.must_ask)
+    }
+}
+
+/// The agent, the position and the vote, if the entry has one for this class.
+fn vote_in(applied: &Applied) -> Option<(&str, Position, Vote)> {
+    if let Body::Control(Control::Snapshot(SnapshotEntry { class, agent, step })) = applied.entry.body()
+        && let Step::Digest { round, hash } = step
+        && *class == applied.entry.role.class
+    {
+        return Some((agent, *round, Vote(hash.clone())));
+    }
+    let Note { agent, content, .. } = applied.note.as_ref()?;
+    let (position, vote) = match content {
+        Content::History(record) => (record.last, Vote::of_prefix(record.digest?)),
+        Content::Ballot(ballot) => {
+            let vote = ballot.vote?;
+            (Position(vote.next.0.checked_sub(1)?), Vote::of_prefix(vote.digest))
+        }
+        Content::Handover(HandoverNote::Stopped { position, vote, .. })
+        | Content::Standing(Standing { position, vote, .. }) => (*position, Vote(vote.clone())),
+        _ => return None,
+    };
+    Some((agent, position, vote))
+}
+
+impl Observer for PeerCheck {
+    fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
+        let entry = &applied.entry;
+        if entry.resets_digest() {
+            self.start_over();
+        }
+        // Replayed votes may be from agents that applied the command.
+        self.counts_replayed_votes &= applied.result != Some(ApplyResult::Skipped);
+        // Settings can change what a state's hash covers.
+        let may_change_state =
+            matches!(applied.result, Some(ApplyResult::Applied(_))) || entry.new_settings.is_some();
+        let instance = &mut self.instance;
+        instance.timeline.advance(entry.position(), applied.chain.prefix(), may_change_state);
+
+        let Some((agent, position, vote)) = vote_in(applied) else { return Ok(()) };
+        let content = applied.note.as_ref().map(|note| &note.content);
+        let asks = matches!(content, Some(Content::Standing(Standing { asks: true, .. })));
+        if agent != self.agent {
+            instance.must_reply |= asks;
+            instance.compare(agent, position, &vote, is_live || self.counts_replayed_votes);
+            if vote.has_state() && (is_live || self.counts_replayed_votes) {
+                instance.keep_state_vote(agent, position, vote);
+            }
+        } else if asks && is_live {
+            instance.peers.asked();
+        }
+        self.save()
+    }
+
+    fn reset(&mut self, reset: Reset<'_>) {
+        match reset {
+            Reset::Empty => {
+                self.counts_replayed_votes = self.instance.dispute.is_some();
+                self.start_over();
+            }
+            // Votes on the snapshot's own position may be from another revision, or from agents that a resync replaced.
+            Reset::Restored(_) => self.instance.timeline = Timeline::default(),
+            Reset::Resumed(current) => {
+                let Some(position) = current.checkpoint.position() else { return };
+                let digest = current.checkpoint.chain.prefix();
+                self.counts_replayed_votes = true;
+                self.instance.resumed_digest = Some(digest);
+                self.instance.timeline.advance(position, digest, true);
+            }
+        }
+    }
+}
+
+impl PeerCheck {
+    pub(crate) fn new(
+        agent: String,
+        history: Arc<SharedHistory>,
+        store: Arc<dyn FindingStore>,
+        findings: Writer<Findings>,
+    ) -> Self {
+        Self { agent, history, store, findings, instance: Instance::new(), counts_replayed_votes: false }
+    }
+
+    /// Continues the dispute that the previous sidecar process stored.
+    pub(crate) fn resume(&mut self, dispute: Option<Dispute>) {
+        self.instance.peers = Peers::new(dispute.clone());
+        self.publish(dispute);
+    }
+
+    /// Takes the result of a state check, and tells the other agents if it is new.
+    pub(crate) fn state_checked(&mut self, found: &StateHash, has_changed: bool) -> Result<(), Error> {
+        let instance = &mut self.instance;
+        let Some(span) = instance.timeline.span_of(found.position) else { return Ok(()) };
+        if !instance.timeline.set_state(span, &found.path, &found.hash) {
+            return Ok(());
+        }
+        if has_changed {
+            // The requests for votes announce it. They back off, so a state with a timestamp cannot fill the log.
+            instance.peers.state_changed(&self.agent, span.start);
+        } else {
+            self.history.announce(found.position, instance.timeline.vote(span), false);
+        }
+        for (agent, (position, vote)) in instance.state_votes.clone() {
+            if position >= span.start {
+                instance.compare(&agent, position, &vote, true);
+            }
+        }
+        self.save()
+    }
+
+    /// Asks for votes, answers requests, and reports a lasting dispute. The replica has caught up, and is at `position`.
+    pub(crate) fn poll(&mut self, position: Position, has_state_check: bool) {
+        let instance = &mut self.instance;
+        instance.peers.has_state_check = has_state_check;
+        let Some(span) = instance.timeline.span_of(position) else { return };
+        let asks = instance.take_request();
+        if std::mem::take(&mut instance.must_reply) || asks {
+            self.history.announce(position, instance.timeline.vote(span), asks);
+        }
+        if instance.disputed_since.is_some_and(|since| since.elapsed() >= REPORT_DELAY)
+            && let Some(dispute) = &instance.dispute
+        {
+            self.findings.update(|findings| findings.warn(diagnosis::disputed(&self.agent, dispute)));
+        }
+    }
+
+    /// A clause that says why this agent may not speak for its class alone, if it may not.
+    pub(crate) fn objection(&self) -> Option<String> {
+        self.instance.dispute.as_ref().map(|dispute| diagnosis::unconfirmed(&self.agent, dispute))
+    }
+
+    /// Ends the dispute, because the class continues from one chosen state.
+    pub(crate) fn forget(&mut self) -> Result<(), Error> {
+        if self.instance.dispute.is_some() {
+            self.store.save_dispute(None)?;
+        }
+        self.start_over();
+        Ok(())
+    }
+
+    /// The journal has already deleted the dispute.
+    fn start_over(&mut self) {
+        self.instance = Instance::new();
+        *self.history.standing.lock() = None;
+        self.publish(None);
+    }
+
+    fn save(&mut self) -> Result<(), Error> {
+        let dispute = self.instance.peers.dispute();
+        if dispute != self.instance.dispute {
+            self.store.save_dispute(dispute.as_ref())?;
+            self.publish(dispute);
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, dispute: Option<Dispute>) {
+        self.findings.update(|findings| {
+            findings.is_disputed = dispute.is_some();
+            findings.is_outvoted = dispute.as_ref().is_some_and(|dispute| dispute.is_outvoted);
+            if dispute.is_none() {
+                findings.clear_warning(reason::DISPUTED);
+            }
+        });
+        let since = self.instance.disputed_since.unwrap_or_else(Instant::now);
+        self.instance.disputed_since = dispute.is_some().then_some(since);
+        self.instance.dispute = dispute;
+    }
+}
