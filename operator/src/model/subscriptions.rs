@@ -4,7 +4,9 @@ use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::subscriptions::{Subscription, SubscriptionStatus};
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::shown::truncate;
-use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS, Refusal, Request, SubscriptionReport, UNSENT_STATUS};
+use decree_wire::subscription::{
+    CONFLICT_STATUS, LOOP_STATUS, MAX_HOPS, Refusal, Request, SubscriptionReport, UNSENT_STATUS,
+};
 
 use crate::model::conditions::Alert;
 
@@ -137,7 +139,8 @@ fn explain_refusal(subscription: &Subscription, refusal: Refusal, command: &str)
             Some(event) => format!("`{command}` shows why, and `--resend {event}` sends it again."),
             None => "Check the endpoint's log.".into(),
         };
-        (EVENTS_REFUSED, format!("the endpoint responded with {status}. {advice}"))
+        let doubt = if status == CONFLICT_STATUS { ", so the event was possibly delivered" } else { "" };
+        (EVENTS_REFUSED, format!("the endpoint responded with {status}{doubt}. {advice}"))
     } else if status == LOOP_STATUS {
         (
             LOOP_STOPPED,
@@ -220,6 +223,7 @@ mod tests {
             (r#""problem": "500", "nextEvent": 7"#, "pay --skip 7`"),
             (r#""problem": "410", "stopped": true, "nextEvent": 7"#, "pay --resume`"),
             (r#""lastRefusal": {"cause": 4, "status": 400, "time": 0, "event": 2}"#, "`--resend 2`"),
+            (r#""lastRefusal": {"cause": 4, "status": 409, "time": 0, "event": 2}"#, "possibly delivered"),
         ] {
             let message = message(&object, &format!(r#"{{"name": "pay", {fields}}}"#));
             assert!(message.contains("`decree events policy -n shop --subscription pay"), "{message}");

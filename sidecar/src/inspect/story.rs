@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
-use decree_wire::subscription::UNSENT_STATUS;
+use decree_wire::subscription::{CONFLICT_STATUS, UNSENT_STATUS};
 use serde::{Deserialize, Serialize};
 
 /// The note of a search that stopped before it knew the log's state. The same search continues from there.
@@ -273,6 +273,9 @@ impl std::fmt::Display for Delivery {
             Self::Sent { .. } => f.write_str("sent"),
             Self::Refused { status: UNSENT_STATUS } => {
                 f.write_str("skipped or withheld; see `decree events`")
+            }
+            Self::Refused { status: CONFLICT_STATUS } => {
+                write!(f, "refused with status {CONFLICT_STATUS}, possibly delivered")
             }
             Self::Refused { status } => write!(f, "refused with status {status}"),
             Self::Command { class } => write!(f, "became a command for class {class}"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use decree_wire::position::Position;
-use decree_wire::subscription::MAX_HOPS;
+use decree_wire::subscription::{CONFLICT_STATUS, MAX_HOPS};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -69,6 +69,7 @@ impl ListedEvent {
 
     fn of_refused(Listed { event, time, .. }: &Listed) -> Self {
         let reason = match event.reason {
+            Reason::Status(CONFLICT_STATUS) => format!("status {CONFLICT_STATUS}, possibly delivered"),
             Reason::Status(status) => format!("status {status}"),
             Reason::Skipped => "skipped".into(),
             Reason::Withheld => "withheld".into(),

@@ -1,6 +1,7 @@
 //! Sends one subscription's events to its endpoint, while this agent is the class's sender.
 
 mod attempt;
+mod conflicts;
 mod context;
 mod probe;
 mod progress;

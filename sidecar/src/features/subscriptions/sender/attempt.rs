@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use decree_wire::subscription::CONFLICT_STATUS;
+
 use crate::features::subscriptions::Response;
 
 /// The statuses that blame the event. Any other may end, as when an expired key is replaced.
@@ -11,6 +13,8 @@ const REFUSALS: [u16; 5] = [400, 413, 415, 422, 431];
 pub(super) enum Verdict {
     Accepted,
     Refused(u16),
+    /// The endpoint may have the event already, or may be unable to take it yet.
+    Conflict,
     /// Calling the endpoint again is useless or harmful, until somebody has looked at it.
     Stop,
     Retry,
@@ -26,8 +30,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// `is_repeat` tells that the event has been posted before.
-    pub(super) fn new(response: Result<Response, String>, is_repeat: bool) -> Self {
+    pub(super) fn new(response: Result<Response, String>) -> Self {
         let Response { status, retry_after, location, excerpt } = match response {
             Ok(response) => response,
             Err(why) => {
@@ -41,8 +44,7 @@ impl Attempt {
         };
         let verdict = match status {
             200..300 => Verdict::Accepted,
-            // The endpoint has recognized the idempotency key.
-            409 if is_repeat => Verdict::Accepted,
+            CONFLICT_STATUS => Verdict::Conflict,
             // A 302 or 303 may follow the work, or lead to a login page instead of it. A retry would repeat the first,
             // and passing over the event would lose it to the second.
             302 | 303 | 410 => Verdict::Stop,

@@ -42,8 +42,8 @@ impl Sender<'_> {
         self.host.is_paused(self.name) || self.read(|active| Some(active.is_stopped())) == Some(true)
     }
 
-    pub(super) async fn post(&self, logged: &Logged, is_repeat: bool) -> Attempt {
-        Attempt::new(self.host.post(self.name, &logged.event).await, is_repeat)
+    pub(super) async fn post(&self, logged: &Logged) -> Attempt {
+        Attempt::new(self.host.post(self.name, &logged.event).await)
     }
 
     /// Retries for as long as this agent is the sender.

@@ -4,7 +4,10 @@
 
 use std::time::Duration;
 
+use decree_wire::subscription::CONFLICT_STATUS;
+
 use super::attempt::Verdict;
+use super::conflicts::Conflicts;
 use super::context::Sender;
 use crate::features::subscriptions::backlog::{Backlog, Logged};
 use crate::log;
@@ -27,26 +30,30 @@ pub(super) struct Probes {
     refused: u64,
     /// The first event that was offered. Each round repeats it, in case only the event before it is at fault.
     first: Option<Logged>,
-    /// The event whose last attempt had no clear result.
-    undecided: Option<u64>,
     round_size: usize,
 }
 
 impl Probes {
     /// Starts with the event after the first `count`.
     pub(super) fn after(count: u64) -> Self {
-        Self { backlog: None, refused: count, first: None, undecided: None, round_size: 1 }
+        Self { backlog: None, refused: count, first: None, round_size: 1 }
     }
 
-    pub(super) async fn round(&mut self, sender: &Sender<'_>) -> Result<Finding, log::Error> {
-        if let Some(first) = self.first.clone()
-            && let Some(finding) = self.offer(sender, &first).await
+    /// `status` is the one with which the endpoint has just refused the event before the probes.
+    pub(super) async fn round(
+        &mut self,
+        sender: &Sender<'_>,
+        status: u16,
+        conflicts: &mut Conflicts,
+    ) -> Result<Finding, log::Error> {
+        if let Some(first) = &self.first
+            && let Some(finding) = Self::offer(sender, first, status, conflicts).await
         {
             return Ok(finding);
         }
         for _ in 0..self.round_size {
             let Some(next) = self.next(sender).await? else { break };
-            if let Some(finding) = self.offer(sender, &next).await {
+            if let Some(finding) = Self::offer(sender, &next, status, conflicts).await {
                 return Ok(finding);
             }
             self.refused = next.number;
@@ -57,18 +64,26 @@ impl Probes {
     }
 
     /// Returns `None` if the endpoint refuses the event.
-    async fn offer(&mut self, sender: &Sender<'_>, logged: &Logged) -> Option<Finding> {
+    async fn offer(
+        sender: &Sender<'_>,
+        logged: &Logged,
+        status: u16,
+        conflicts: &mut Conflicts,
+    ) -> Option<Finding> {
         if sender.is_held() {
             return Some(Finding::NoneAccepted(Duration::ZERO));
         }
-        let attempt = sender.post(logged, self.undecided == Some(logged.number)).await;
+        let attempt = sender.post(logged).await;
         match attempt.verdict {
             Verdict::Accepted => Some(Finding::Accepted(logged.number)),
             Verdict::Refused(_) => None,
-            Verdict::Retry | Verdict::Stop => {
-                self.undecided = Some(logged.number);
-                Some(Finding::NoneAccepted(attempt.retry_after))
+            Verdict::Conflict => {
+                let has_lasted = conflicts.observe(logged.number);
+                // After a failover, many events in a row can be repeats. The search for their end waits for none.
+                let is_refusal = has_lasted || status == CONFLICT_STATUS;
+                (!is_refusal).then_some(Finding::NoneAccepted(attempt.retry_after))
             }
+            Verdict::Retry | Verdict::Stop => Some(Finding::NoneAccepted(attempt.retry_after)),
         }
     }
 

@@ -6,9 +6,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use decree_wire::position::Position;
+use decree_wire::subscription::CONFLICT_STATUS;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::attempt::{Attempt, Verdict};
+use super::conflicts::Conflicts;
 use super::context::{POLL_INTERVAL, Sender};
 use super::probe::{Finding, Probes};
 use super::progress::Progress;
@@ -34,12 +37,23 @@ pub(super) struct Term<'a> {
     is_refusing: bool,
     /// The probe that the endpoint has accepted. The events that it refuses before that one are at fault.
     accepted_ahead: Option<u64>,
+    conflicts: Conflicts,
+    /// Those of the events that were resent since the request at this position.
+    resend_conflicts: (Position, Conflicts),
 }
 
 impl<'a> Term<'a> {
     pub(super) fn new(sender: &'a Sender<'a>, progress: &'a Progress) -> Self {
         let is_refusing = sender.controls(|controls| controls.tentative).is_some();
-        Self { sender, progress, count: 0, is_refusing, accepted_ahead: None }
+        Self {
+            sender,
+            progress,
+            count: 0,
+            is_refusing,
+            accepted_ahead: None,
+            conflicts: Conflicts::default(),
+            resend_conflicts: Default::default(),
+        }
     }
 
     /// Runs until dropped.
@@ -91,7 +105,10 @@ impl<'a> Term<'a> {
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
-            let mut attempt = sender.post(&next.logged, retries.is_repeat).await;
+            let mut attempt = sender.post(&next.logged).await;
+            if attempt.verdict == Verdict::Conflict && self.observe_conflict(next) {
+                attempt.verdict = Verdict::Refused(CONFLICT_STATUS);
+            }
             match attempt.verdict {
                 Verdict::Accepted => {
                     self.accept(next).await;
@@ -106,7 +123,7 @@ impl<'a> Term<'a> {
                     if self.settle_refusal(next, status, &attempt.excerpt).await {
                         break;
                     }
-                    match probes.round(sender).await? {
+                    match probes.round(sender, status, &mut self.conflicts).await? {
                         Finding::Accepted(ahead) => {
                             // The endpoint may have been fixed just now, so this event gets one more attempt.
                             self.accepted_ahead = Some(ahead);
@@ -116,13 +133,27 @@ impl<'a> Term<'a> {
                     }
                     attempt.why = format!("the endpoint refuses every event, with {status}");
                 }
-                Verdict::Stop | Verdict::Retry => {}
+                Verdict::Conflict | Verdict::Stop | Verdict::Retry => {}
             }
             let (delay, failure) = retries.fail(attempt);
             sender.report(Some(failure));
             let _ = timeout(delay, sender.subscriptions.wait(POLL_INTERVAL, is_over)).await;
         }
         Ok(())
+    }
+
+    /// Returns whether the event's 409 counts as a refusal by now.
+    fn observe_conflict(&mut self, next: &Next) -> bool {
+        if next.turn != Turn::Requested {
+            return self.conflicts.observe(next.logged.number);
+        }
+        let (requested_at, conflicts) = &mut self.resend_conflicts;
+        if *requested_at != next.requested_at {
+            *requested_at = next.requested_at;
+            *conflicts = Conflicts::default();
+        }
+        // All events of a request share one new period. None has a higher number than `count`.
+        conflicts.observe(self.count)
     }
 
     /// Passes over a refused event, or puts the last one before it again. Returns `false` if the event is kept instead.
@@ -183,19 +214,17 @@ impl<'a> Term<'a> {
 struct Retries {
     started: Instant,
     backoff: Duration,
-    is_repeat: bool,
 }
 
 impl Retries {
     fn new() -> Self {
-        Self { started: Instant::now(), backoff: FIRST_BACKOFF, is_repeat: false }
+        Self { started: Instant::now(), backoff: FIRST_BACKOFF }
     }
 
     /// Returns the delay before the next attempt, and what to report.
     fn fail(&mut self, attempt: Attempt) -> (Duration, SendFailure) {
         let delay = attempt.retry_after.clamp(self.backoff, MAX_RETRY_AFTER);
         self.backoff = MAX_BACKOFF.min(self.backoff * 2);
-        self.is_repeat = true;
         let is_stalled = self.started.elapsed() + delay >= STALLED_AFTER;
         (delay, SendFailure { why: attempt.why, excerpt: attempt.excerpt, is_stalled })
     }

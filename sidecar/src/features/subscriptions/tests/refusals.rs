@@ -44,7 +44,8 @@ async fn a_status_that_blames_one_event_passes_over_it_and_any_other_is_retried(
         (&[422], 1, true),
         (&[431], 1, true),
         (&[301, 307, 401, 404, 500], 6, false),
-        (&[504, 409], 2, false),
+        (&[504, 409], 3, false),
+        (&[409, 409, 409], 4, false),
         (&[409], 2, false),
     ] {
         let engine = Engine::with_endpoint(&[1]).await;
@@ -104,6 +105,62 @@ async fn events_that_were_refused_just_before_a_fix_get_another_attempt() {
     send(&engine, 10).await;
     assert_eq!(engine.accepted(), [causes[1], causes[0], causes[2]]);
     assert!(refused(&engine).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_conflict_is_listed_as_possibly_delivered_and_is_retried_again_in_a_resend() {
+    let engine = engine().await;
+    let causes = queue(&engine, 2).await;
+    refuse(&engine, &causes[..1], 409);
+    send(&engine, 55).await;
+    assert_eq!((engine.accepted(), engine.list().await.backlog), (vec![], 2));
+    wait(35).await;
+    assert_eq!(engine.accepted(), [causes[1]]);
+    assert_eq!(engine.list().await.refused[0].reason.as_deref(), Some("status 409, possibly delivered"));
+
+    engine.submit(Action::Resend(vec![1])).await.unwrap();
+    wait(90).await;
+    assert_eq!(refused(&engine).await, [1]);
+
+    engine.endpoint.lock().statuses.clear();
+    engine.respond(&[409, 409], None);
+    engine.submit(Action::Resend(vec![1])).await.unwrap();
+    wait(5).await;
+    assert_eq!((engine.accepted(), refused(&engine).await), (vec![causes[1], causes[0]], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_that_is_locked_for_long_gets_all_events_in_order() {
+    let engine = engine().await;
+    engine.endpoint.lock().status = Some(409);
+    let causes = engine.propose_many(4).await;
+    wait(600).await;
+    assert!(engine.agents[0].report().problem.unwrap().contains("refuses every event, with 409"));
+    engine.endpoint.lock().status = None;
+    wait(40).await;
+    assert_eq!((engine.accepted(), refused(&engine).await), (causes, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_of_conflicts_does_not_take_a_retry_period_for_each_event() {
+    let engine = engine().await;
+    let causes = queue(&engine, 32).await;
+    refuse(&engine, &causes[..30], 409);
+    send(&engine, 300).await;
+    assert_eq!(engine.accepted(), causes[30..]);
+    assert_eq!(refused(&engine).await, Vec::from_iter(1..=30));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_with_a_short_conflict_is_neither_delivered_nor_overtaken() {
+    let engine = engine().await;
+    let causes = queue(&engine, 4).await;
+    refuse(&engine, &causes[..2], 422);
+    refuse(&engine, &causes[2..3], 409);
+    send(&engine, 20).await;
+    engine.endpoint.lock().statuses.remove(&causes[2]);
+    wait(40).await;
+    assert_eq!((engine.accepted(), refused(&engine).await), (causes[2..].to_vec(), vec![1, 2]));
 }
 
 #[tokio::test(start_paused = true)]
