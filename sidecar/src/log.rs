@@ -55,6 +55,12 @@ pub trait Log: Send + Sync + fmt::Debug {
     /// Returns the position of the oldest retained entry, or the head if the log is empty.
     async fn earliest(&self) -> Result<Position, Error>;
 
+    /// Returns the position from which the subscriptions' records are retained. Only an imported log has some
+    /// before [`Log::earliest`].
+    async fn earliest_event(&self) -> Result<Position, Error> {
+        self.earliest().await
+    }
+
     /// Returns the next position according to the backend. Everything appended before the call MUST be below
     /// it.
     async fn head(&self) -> Result<Position, Error>;

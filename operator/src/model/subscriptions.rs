@@ -90,6 +90,8 @@ pub fn findings(object: &DecisionEngine, reports: &[&SubscriptionReport], now_ms
         {
             let (reason, why) = explain_refusal(subscription, refusal, &command);
             add(reason, &format!("passed over an event of the command at position {}: {why}", refusal.cause));
+        } else if let Some(event) = newest.and_then(|report| report.tentative_refusal) {
+            add(EVENTS_REFUSED, &explain_tentative_refusal(event, &command));
         }
         if is_paused(&object.spec, subscription) {
             add(PAUSED, "is paused, and keeps its events. Set its paused to false to send them.");
@@ -149,6 +151,13 @@ fn explain_refusal(subscription: &Subscription, refusal: Refusal, command: &str)
     } else {
         (EVENTS_REFUSED, "it is not a valid command. Check its type and the size of its attributes.".into())
     }
+}
+
+fn explain_tentative_refusal(event: u64, command: &str) -> String {
+    format!(
+        "keeps the log from being trimmed, because the endpoint refused event {event} and has accepted none since. \
+         Check the endpoint, and run `{command} --resend {event}`. Another refusal is then final."
+    )
 }
 
 fn why_request_is_ignored(
@@ -224,6 +233,10 @@ mod tests {
             (r#""problem": "410", "stopped": true, "nextEvent": 7"#, "pay --resume`"),
             (r#""lastRefusal": {"cause": 4, "status": 400, "time": 0, "event": 2}"#, "`--resend 2`"),
             (r#""lastRefusal": {"cause": 4, "status": 409, "time": 0, "event": 2}"#, "possibly delivered"),
+            (
+                r#""lastRefusal": {"cause": 4, "status": 400, "time": -3600000}, "tentativeRefusal": 2"#,
+                "pay --resend 2`",
+            ),
         ] {
             let message = message(&object, &format!(r#"{{"name": "pay", {fields}}}"#));
             assert!(message.contains("`decree events policy -n shop --subscription pay"), "{message}");

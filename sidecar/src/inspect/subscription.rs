@@ -90,7 +90,7 @@ pub(crate) async fn list_events(
 ) -> Result<EventList, log::Error> {
     let refused_events =
         active.controls.as_ref().map(|controls| controls.refused.clone()).unwrap_or_default();
-    let earliest = log.earliest().await?;
+    let earliest = log.earliest_event().await?;
     let refused = refused_events.listed.iter().rev().map(|listed| ListedEvent {
         can_resend: active.class.is_none() && !listed.is_trimmed && listed.event.entry >= earliest,
         ..ListedEvent::of_refused(listed)

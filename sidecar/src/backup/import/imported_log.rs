@@ -63,6 +63,14 @@ impl Log for ImportedLog {
         Ok(if is_whole { Position(0) } else { earliest })
     }
 
+    async fn earliest_event(&self) -> Result<Position, Error> {
+        let state = self.0.state.borrow().clone();
+        match state {
+            State::Complete(content) => Ok(content.header.backlog_start()),
+            State::Trimmed | State::Unneeded | State::Scanning(_) => self.earliest().await,
+        }
+    }
+
     async fn head(&self) -> Result<Position, Error> {
         self.0.own_log()?.0.head().await
     }

@@ -42,13 +42,13 @@ pub(crate) struct Requests<'a> {
 impl Requests<'_> {
     /// Returns once `action` is in the log.
     pub(crate) async fn submit(&self, action: Action) -> Result<Accepted, Error> {
-        let earliest = self.log.earliest().await?;
+        let earliest = self.log.earliest_event().await?;
         let accepted = self.check(&action, earliest).map_err(Error::Refused)?;
         self.append(ControlStep::Action(action)).await?;
         Ok(accepted)
     }
 
-    /// `earliest` is the log's first position.
+    /// `earliest` is the position from which the log has events.
     fn check(&self, action: &Action, earliest: Position) -> Result<Accepted, String> {
         let state = self.subscriptions.state();
         let active = state.ledger.get(self.name).ok_or("the subscription was removed")?;

@@ -230,6 +230,7 @@ impl State {
         if let Some(controls) = &active.controls {
             report.resent = controls.resent();
             report.last_refusal = controls.last_refusal();
+            report.tentative_refusal = controls.tentative_event().map(|event| event.number);
             report.last_request.clone_from(&controls.last_request);
             report.stopped = active.is_stopped();
         }

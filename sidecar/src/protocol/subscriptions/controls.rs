@@ -84,10 +84,19 @@ impl Controls {
         Some(refusal)
     }
 
-    /// The first entry with a copy that is still to be sent.
-    pub(crate) fn first_copy(&self) -> Option<Position> {
-        let copies = self.refused.resends.iter().filter(|resend| resend.is_copied);
-        copies.map(|resend| resend.listed.event.entry).min()
+    /// The event whose refusal is tentative.
+    pub(crate) fn tentative_event(&self) -> Option<&Refused> {
+        let number = self.tentative?;
+        self.refused.listed.iter().map(|listed| &listed.event).rfind(|event| event.number == number)
+    }
+
+    /// The first entry with a refused event that is sent again, or may be without a request.
+    ///
+    /// A requested resend counts only once it is copied, because the log may have lost the original long ago.
+    pub(crate) fn needed_from(&self) -> Option<Position> {
+        let resends = self.refused.resends.iter().filter(|resend| resend.is_copied || resend.is_automatic);
+        let events = resends.map(|resend| &resend.listed.event).chain(self.tentative_event());
+        events.map(|event| event.entry).min()
     }
 
     /// Whether the sender has something to do even while the endpoint is paused or stopped.

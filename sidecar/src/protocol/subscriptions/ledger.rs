@@ -71,10 +71,10 @@ impl Ledger {
         self.0.iter()
     }
 
-    /// The first entry that any subscription still has to send.
+    /// The first entry that any subscription may still have to send. No trim passes it.
     pub(crate) fn unsent_from(&self) -> Option<Position> {
-        let copies = self.0.values().filter_map(|active| active.controls.as_ref()?.first_copy());
-        self.0.values().filter_map(|active| active.unsent_from).chain(copies).min()
+        let refused = self.0.values().filter_map(|active| active.controls.as_ref()?.needed_from());
+        self.0.values().filter_map(|active| active.unsent_from).chain(refused).min()
     }
 
     /// Separates the lists of refused events, by subscription, from the rest.

@@ -1,7 +1,8 @@
 //! Sends the events one at a time during one term as the sender, and decides what a refusal means.
 //!
 //! A refusal may be the event's fault, or the endpoint's, as with a wrong signing secret. One refused event is passed
-//! over. If the next is refused too, both are kept until the endpoint accepts one of them or a later event.
+//! over tentatively, and stays in the log. If the next is refused too, both wait until the endpoint accepts one of them
+//! or a later event.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub(super) struct Term<'a> {
     progress: &'a Progress,
     /// The number of events that this agent has finished in order.
     count: u64,
+    /// The last of them that the endpoint has accepted from this agent. The ledger may not have that yet.
+    last_accepted: u64,
     /// The endpoint has refused an event, and has accepted none since.
     is_refusing: bool,
     /// The probe that the endpoint has accepted. The events that it refuses before that one are at fault.
@@ -44,12 +47,12 @@ pub(super) struct Term<'a> {
 
 impl<'a> Term<'a> {
     pub(super) fn new(sender: &'a Sender<'a>, progress: &'a Progress) -> Self {
-        let is_refusing = sender.controls(|controls| controls.tentative).is_some();
         Self {
             sender,
             progress,
             count: 0,
-            is_refusing,
+            last_accepted: 0,
+            is_refusing: false,
             accepted_ahead: None,
             conflicts: Conflicts::default(),
             resend_conflicts: Default::default(),
@@ -159,14 +162,18 @@ impl<'a> Term<'a> {
     /// Passes over a refused event, or puts the last one before it again. Returns `false` if the event is kept instead.
     async fn settle_refusal(&mut self, next: &Next, status: u16, excerpt: &str) -> bool {
         let is_at_fault = next.turn == Turn::Requested || Some(next.logged.number) < self.accepted_ahead;
-        let is_first = next.turn == Turn::InOrder && !self.is_refusing;
+        // Another sender may have recorded it, even during this term.
+        let tentative = self.sender.controls(|controls| controls.tentative);
+        self.is_refusing |= tentative > Some(self.last_accepted);
+        // Without controls, the log cannot withdraw a refusal, so even the first event waits.
+        let is_first = next.turn == Turn::InOrder && !self.is_refusing && self.sender.has_controls();
         if is_at_fault || is_first {
             self.is_refusing |= !is_at_fault;
             self.pass_over(next, Reason::Status(status), excerpt, !is_at_fault).await;
             return true;
         }
         self.is_refusing = true;
-        let Some(number) = self.sender.controls(|controls| controls.tentative) else { return false };
+        let Some(number) = tentative else { return false };
         self.sender.commit(ControlStep::Withdraw { number }).await;
         true
     }
@@ -177,6 +184,7 @@ impl<'a> Term<'a> {
         self.sender.report(None);
         if next.turn == Turn::InOrder {
             self.count = number;
+            self.last_accepted = number;
             self.progress.set(Sent { count: number, entry, refusal: None });
         } else {
             self.sender.commit(ControlStep::Resent { number, entry }).await;

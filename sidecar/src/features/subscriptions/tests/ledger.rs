@@ -181,6 +181,22 @@ fn a_repeated_record_does_not_end_a_later_resend() {
 }
 
 #[test]
+fn a_tentative_refusal_holds_back_the_trim_until_its_event_is_copied() {
+    let mut ledger = at_level(16, json!({NAME: {}}));
+    observe(&mut ledger, 10, append(0, 5, 0, &["a"]));
+    let Step::Control(ControlStep::Refuse { event, .. }) = refuse(1, 10) else { unreachable!() };
+    let Step::Append(Append { mut events, .. }) = append(0, 5, 0, &["a"]) else { unreachable!() };
+    for (at, step, unsent_from) in [
+        (11, ControlStep::Refuse { event, is_tentative: true }, 10),
+        (12, ControlStep::Withdraw { number: 1 }, 10),
+        (13, ControlStep::Copy { number: 1, entry: Position(10), event: events.pop() }, 13),
+    ] {
+        observe(&mut ledger, at, Step::Control(step)).unwrap();
+        assert_eq!(ledger.unsent_from(), Some(Position(unsent_from)), "at {at}");
+    }
+}
+
+#[test]
 fn the_list_of_refused_events_is_bounded_and_survives_being_stored_apart() {
     let mut ledger = at_level(16, json!({NAME: {}}));
     observe(&mut ledger, 2000, append(0, 1500, 0, &["a"; 1100]));

@@ -31,6 +31,20 @@ async fn send(engine: &Engine, seconds: u64) {
     wait(seconds).await;
 }
 
+fn unsent_from(engine: &Engine) -> Option<Position> {
+    engine.agents[0].subscriptions.state().ledger.unsent_from()
+}
+
+/// An engine whose endpoint refuses every event and has received one, and that event's cause.
+async fn with_tentative_refusal() -> (Engine, Position) {
+    let engine = engine().await;
+    engine.endpoint.lock().status = Some(400);
+    let cause = engine.propose().await;
+    wait(10).await;
+    assert_eq!(engine.agents[0].report().tentative_refusal, Some(1));
+    (engine, cause)
+}
+
 async fn refused(engine: &Engine) -> Vec<u64> {
     engine.list().await.refused.iter().rev().map(|event| event.number).collect()
 }
@@ -74,14 +88,50 @@ async fn an_endpoint_that_refuses_every_event_gets_all_in_order_once_it_accepts_
     assert_eq!(engine.list().await.waiting[0].excerpt, "because of 400");
 
     // Neither a trim nor a new sender loses the first event, which was passed over at first.
-    let unsent_from = engine.agents[0].subscriptions.state().ledger.unsent_from().unwrap();
-    engine.log.trim(unsent_from).await.unwrap();
+    engine.log.trim(unsent_from(&engine).unwrap()).await.unwrap();
     engine.agents.remove(0);
     wait(100).await;
     engine.endpoint.lock().status = None;
     wait(40).await;
     engine.assert_idle().await;
     assert_eq!((engine.accepted(), refused(&engine).await), (causes, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trim_between_two_refusals_loses_neither_event() {
+    let (mut engine, first) = with_tentative_refusal().await;
+    engine.log.trim(unsent_from(&engine).unwrap_or(engine.head().await)).await.unwrap();
+    engine.agents.remove(0);
+    let second = engine.propose().await;
+    wait(100).await;
+    engine.endpoint.lock().status = None;
+    wait(40).await;
+    assert_eq!((engine.accepted(), unsent_from(&engine)), (vec![first, second], None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_event_or_a_refused_resend_lets_the_trim_pass_a_refusal() {
+    for resends in [false, true] {
+        let (engine, _) = with_tentative_refusal().await;
+        assert!(unsent_from(&engine).is_some());
+        if resends {
+            engine.submit(Action::Resend(vec![1])).await.unwrap();
+        } else {
+            engine.endpoint.lock().status = None;
+            engine.propose().await;
+        }
+        wait(10).await;
+        assert_eq!((unsent_from(&engine), refused(&engine).await), (None, vec![1]), "resends: {resends}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tentative_refusal_that_an_earlier_release_has_trimmed_holds_nothing_back() {
+    let (engine, _) = with_tentative_refusal().await;
+    engine.log.trim(engine.head().await).await.unwrap();
+    wait(70).await;
+    assert_eq!((unsent_from(&engine), refused(&engine).await), (None, vec![1]));
+    engine.assert_idle().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -260,7 +310,7 @@ async fn a_configured_request_acts_once_for_each_number() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn below_the_level_only_the_first_event_is_passed_over_and_a_410_is_retried() {
+async fn below_the_level_an_event_is_passed_over_only_after_a_later_one_is_accepted_and_a_410_is_retried() {
     let settings = class_settings(SUBSCRIPTIONS_LEVEL, json!({NAME: {}}), 0);
     let engine = Engine::with_settings(settings, &[Application::default()]).await;
     engine.endpoint.lock().status = Some(400);
@@ -271,5 +321,10 @@ async fn below_the_level_only_the_first_event_is_passed_over_and_a_410_is_retrie
         engine.endpoint.lock().status = status;
         wait(40).await;
     }
-    assert_eq!((engine.accepted(), engine.agents[0].report().refused), (causes[1..].to_vec(), 1));
+    assert_eq!((engine.accepted(), engine.agents[0].report().refused), (causes, 0));
+
+    let later = queue(&engine, 2).await;
+    refuse(&engine, &later[..1], 422);
+    send(&engine, 10).await;
+    assert_eq!((&engine.accepted()[4..], engine.agents[0].report().refused), (&later[1..], 1));
 }
