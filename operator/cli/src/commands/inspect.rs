@@ -71,6 +71,7 @@ pub(crate) fn describe(summary: &Summary) -> String {
         rows.iter().map(|(name, value)| [format!("{name}:"), excerpt(value, VALUE_LENGTH)]).collect();
     table(&rows)
         + &handover_warning(summary).unwrap_or_default()
+        + &refusals_warning(summary).unwrap_or_default()
         + &unfinished_warning(summary).unwrap_or_default()
 }
 
@@ -89,6 +90,14 @@ fn handover_warning(summary: &Summary) -> Option<String> {
     Some(format!(
         "warning: the export crosses a handover at position {position}, so it suits only a backtest. For a restore, \
          export without --since.\n"
+    ))
+}
+
+fn refusals_warning(summary: &Summary) -> Option<String> {
+    let count = summary.omitted_refusals?;
+    Some(format!(
+        "warning: the export lacks {count} of the refused events. A new engine cannot resend those from before the \
+         snapshot. Resend them from the exported engine with `decree events`, or export with an earlier --since.\n"
     ))
 }
 

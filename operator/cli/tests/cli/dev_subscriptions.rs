@@ -267,6 +267,22 @@ fn an_export_sends_the_backlog_from_before_its_snapshot() {
 }
 
 #[test]
+fn an_export_warns_of_a_refused_event_from_before_its_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let endpoint = Endpoint::start();
+    let file = endpoint.manifest(directory, false, &format!("  snapshots: {{}}\n{SECRET}"));
+    let session = start(directory, &[&file, "--agents=1", &example("credit")]);
+    pay(&session, "bad");
+    pay(&session, "good");
+    wait_report(&session, 2, 0);
+    take_snapshot(&session);
+    drop(session);
+    let (_, _, notes) = run(directory, &["export", "--state-dir=state", "-o=all.decree"]);
+    assert!(notes.contains("warning: the export lacks 1 of the refused events"), "{notes}");
+}
+
+#[test]
 fn an_added_class_starts_empty_and_a_loop_with_it_stops() {
     let directory = tempfile::tempdir().unwrap();
     let credit = example("credit");

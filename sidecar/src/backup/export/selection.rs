@@ -5,6 +5,7 @@
 //! because later ones may have been acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub(super) struct Selection {
     classes: Vec<String>,
     settings: Settings,
     subscriptions: Ledger,
+    /// The positions at which the log has events that the export leaves out.
+    omitted: Range<Position>,
     /// See [`Header::start`] and [`Header::earliest_end`].
     start: Position,
     earliest_end: Option<Position>,
@@ -72,6 +75,7 @@ impl Selection {
         head: Position,
     ) -> Result<Self, Error> {
         let reader = ExportReader::open(&source.log, header.backlog_start()).await?;
+        let omitted = source.log.earliest_event().await?..header.backlog_start();
         let mut selection = Self {
             reader,
             ready: VecDeque::new(),
@@ -81,6 +85,7 @@ impl Selection {
             classes: Vec::new(),
             settings: settings.clone(),
             subscriptions,
+            omitted,
             start: header.start(),
             earliest_end: header.earliest_end(),
             until,
@@ -97,7 +102,8 @@ impl Selection {
     }
 
     pub(super) fn trailer(&self) -> Trailer {
-        self.trailer
+        let omitted = self.subscriptions.refused_entries().filter(|entry| self.omitted.contains(entry));
+        Trailer { omitted_refusals: NonZeroUsize::new(omitted.count()), ..self.trailer }
     }
 
     /// Fails if a class starts before the snapshot of its last handover. Call this after the last entry.

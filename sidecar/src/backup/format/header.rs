@@ -1,6 +1,7 @@
 //! The JSON frames of an export.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 
 use decree_wire::origin::Origin;
 use decree_wire::position::{EngineName, Position};
@@ -84,6 +85,9 @@ pub(crate) struct Trailer {
     /// See `Summary::unfinished`. Only from protocol level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfinished: Option<Position>,
+    /// See `Summary::omitted_refusals`. Only from protocol level 20.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) omitted_refusals: Option<NonZeroUsize>,
 }
 
 /// How a part's content is structured.

@@ -1,6 +1,7 @@
 //! Describes an export to its user.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 
 use decree_wire::position::{EngineName, Position};
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,9 @@ pub struct Summary {
     /// it. Otherwise a class had stopped at it, or has keys and was still working on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Position>,
+    /// The number of refused events that only the exported engine can resend, because they precede the export's start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted_refusals: Option<NonZeroUsize>,
     /// For each class, the first position whose events were not emitted.
     pub cursors: BTreeMap<String, Position>,
     /// The lowest `spec.import.firstPosition` of an engine that imports it.
@@ -103,7 +107,7 @@ impl Summary {
 
     pub(super) fn new(
         header: &Header,
-        Trailer { last, time, commands, read_only, unfinished }: Trailer,
+        Trailer { last, time, commands, read_only, unfinished, omitted_refusals }: Trailer,
         classes: Classes,
         revisions: &RevisionTracker,
         bytes: u64,
@@ -140,6 +144,7 @@ impl Summary {
             time,
             read_only,
             unfinished,
+            omitted_refusals,
             cursors: history.map(|history| history.cursors.clone()).unwrap_or_default(),
             first_position: header.first_position,
             bytes,

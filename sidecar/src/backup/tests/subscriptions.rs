@@ -8,9 +8,11 @@ use super::engine::{BEFORE_STORED, Engine, at};
 use crate::backup::export::request::Point;
 use crate::backup::format::verify::{inspect, verify};
 use crate::backup::seed::seed_from_requests;
+use crate::inspect::list_events;
 use crate::log::NewEntry;
 use crate::protocol::subscriptions::fixtures::event_record;
 use crate::protocol::subscriptions::ledger::Ledger;
+use crate::protocol::subscriptions::record::{ControlStep, Reason, Record, Refused, Step};
 
 async fn subscribed(class: &'static str) -> Engine {
     let mut engine = Engine::with_empty_log(class);
@@ -52,6 +54,44 @@ async fn a_backlog_from_before_the_snapshot_survives_two_migrations_and_a_rename
         assert_eq!((pay.backlog(), pay.unsent_from, pay.cursor.cause), (2, Some(Position(2)), Position(4)));
         assert_eq!(new.read(Position(2)).await.entry, record);
         old = new;
+    }
+}
+
+/// An event is at 2, its refusal at 3, and a snapshot at 3.
+async fn with_refusal(is_tentative: bool) -> Engine {
+    let mut engine = subscribed("a").await;
+    engine.command().await;
+    let cause = Position(1);
+    let entry = engine.append(&event_record("pay", Position(0), 0, cause)).await;
+    let event = Refused { number: 1, entry, cause, reason: Reason::Status(422), details: None };
+    let step = Step::Control(ControlStep::Refuse { event, is_tentative });
+    engine.append(&Record { subscription: "pay".into(), agent: "pod".into(), step }.entry()).await;
+    engine.snapshot(Position(3)).await;
+    engine
+}
+
+#[tokio::test]
+async fn an_export_keeps_a_tentatively_refused_event_and_counts_one_that_it_omits() {
+    for (is_tentative, omitted) in [(true, None), (false, Some(1))] {
+        let file = with_refusal(is_tentative).await.export(None, None).await.unwrap();
+        assert_eq!(verify(&file[..]).unwrap().omitted_refusals.map(usize::from), omitted);
+
+        let mut new = subscribed("a").await;
+        new.import(&file, None).await.unwrap();
+        let ledger = new.stored_values().await.subscriptions;
+        let list = list_events(&*new.log, "pay", ledger.get("pay").unwrap(), None).await.unwrap();
+        assert_eq!(list.refused[0].can_resend, is_tentative);
+        assert_eq!(new.log.read(Position(2)).await.is_ok(), is_tentative);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_event_that_is_exported_or_already_trimmed_does_not_count_as_omitted() {
+    let engine = with_refusal(false).await;
+    let whole = engine.export(at(1), None).await.unwrap();
+    engine.log.trim(Position(3)).await.unwrap();
+    for file in [whole, engine.export(None, None).await.unwrap()] {
+        assert_eq!(verify(&file[..]).unwrap().omitted_refusals, None);
     }
 }
 

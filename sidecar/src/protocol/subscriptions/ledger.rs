@@ -77,6 +77,16 @@ impl Ledger {
         self.0.values().filter_map(|active| active.unsent_from).chain(refused).min()
     }
 
+    /// The entry of each refused event that somebody may resend, unless the log has been trimmed past it.
+    pub(crate) fn refused_entries(&self) -> impl Iterator<Item = Position> {
+        let to_endpoints = self.0.values().filter(|active| active.class.is_none());
+        to_endpoints.filter_map(|active| active.controls.as_ref()).flat_map(|controls| {
+            let RefusedEvents { listed, resends, .. } = &*controls.refused;
+            let all = listed.iter().chain(resends.iter().map(|resend| &resend.listed));
+            all.filter(|listed| !listed.is_trimmed).map(|listed| listed.event.entry)
+        })
+    }
+
     /// Separates the lists of refused events, by subscription, from the rest.
     pub(crate) fn split(&self) -> (Self, BTreeMap<String, Arc<RefusedEvents>>) {
         let mut progress = self.clone();
