@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use decree_wire::position::Position;
 use decree_wire::subscription::Request;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::handover::{Handover, ResyncRole};
 use crate::protocol::subscriptions::record::Event;
@@ -42,6 +42,9 @@ use state::State;
 /// The shortest pause between two checks whether an entry was read back, and the longest.
 const READ_BACK_SPACING: Duration = Duration::from_millis(5);
 const READ_BACK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a request waits for a session that is starting, and the interval between its checks.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The agent's state, shared between the replica and the [`session`]. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -61,9 +64,21 @@ impl Subscriptions {
     pub(crate) async fn wait(&self, pause: Duration, mut condition: impl FnMut(&State) -> bool) {
         let mut changes = self.0.subscribe();
         while !condition(&changes.borrow_and_update()) {
-            tokio::time::sleep(pause).await;
+            sleep(pause).await;
             // Cannot fail, because `self` owns the sender.
             let _ = changes.changed().await;
+        }
+    }
+
+    /// Waits briefly until this agent follows a subscription to its class. Its session may start after it is ready.
+    pub(crate) async fn wait_for_session(&self, name: &str) {
+        let is_starting = || {
+            let state = self.state();
+            state.is_own(name) && !state.follows(name)
+        };
+        let deadline = Instant::now() + SESSION_TIMEOUT;
+        while is_starting() && Instant::now() < deadline {
+            sleep(SESSION_POLL_INTERVAL).await;
         }
     }
 

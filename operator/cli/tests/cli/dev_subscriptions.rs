@@ -136,6 +136,15 @@ fn events(directory: &Path, arguments: &[&str], expected: &str) -> String {
 }
 
 #[test]
+fn events_can_be_listed_as_soon_as_the_engine_is_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let endpoint = Endpoint::start();
+    let file = endpoint.manifest(directory.path(), false, SECRET);
+    let _session = start(directory.path(), &[&file, "--agents=1", &example("credit")]);
+    assert_succeeds(directory.path(), &["events", "--state-dir=state"]);
+}
+
+#[test]
 fn undelivered_events_are_listed_and_controlled_across_a_snapshot_and_restarts() {
     let directory = tempfile::tempdir().unwrap();
     let credit = example("credit");

@@ -259,6 +259,10 @@ impl State {
 
     /// Whether this agent follows the log for the subscription, so that its ledger is current.
     pub(crate) fn follows(&self, name: &str) -> bool {
-        self.quorum.is_reading && self.own().any(|(own_name, _)| own_name == name)
+        self.quorum.is_reading && self.is_own(name)
+    }
+
+    pub(super) fn is_own(&self, name: &str) -> bool {
+        self.own().any(|(own_name, _)| own_name == name)
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let Path(name) = name.map_err(|error| Problem::bad_request(error.body_text()))?;
     let engine = state.agent.require_engine()?;
-    let (active, failure) = find(&state.agent, &name)?;
+    let (active, failure) = find(&state.agent, &name).await?;
     let _slot = state.inspection()?;
     let list = list_events(&*engine.log, &name, &active, failure).await;
     let list = list.map_err(|error| Problem::unavailable(error.to_string()))?;
@@ -53,7 +53,7 @@ pub(super) async fn request(
     })?;
     let agent = &state.agent;
     let engine = agent.require_engine()?;
-    find(agent, &name)?;
+    find(agent, &name).await?;
     let subscriptions = &agent.features().subscriptions;
     let requests = Requests { subscriptions, log: &*engine.log, agent: &agent.pod().name, name: &name };
     match requests.submit(action).await {
@@ -65,8 +65,10 @@ pub(super) async fn request(
     }
 }
 
-fn find(agent: &Agent, name: &str) -> Result<(ActiveSubscription, Option<SendFailure>), Problem> {
-    let state = agent.features().subscriptions.state();
+async fn find(agent: &Agent, name: &str) -> Result<(ActiveSubscription, Option<SendFailure>), Problem> {
+    let subscriptions = &agent.features().subscriptions;
+    subscriptions.wait_for_session(name).await;
+    let state = subscriptions.state();
     let Some(active) = state.ledger.get(name) else {
         return Err(Problem::not_found(format!("the log has no subscription {}", truncate(name))));
     };

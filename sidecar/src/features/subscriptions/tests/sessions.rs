@@ -31,6 +31,17 @@ async fn events_leave_once_despite_repeated_appends_and_replays_and_then_the_log
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_waits_for_a_session_that_starts_after_the_replica_has_caught_up() {
+    let mut engine = Engine::with_endpoint(&[]).await;
+    engine.add_agent(1, Position(0));
+    sleep(Duration::from_millis(1)).await;
+    let subscriptions = &engine.agents[0].subscriptions;
+    assert!(!subscriptions.state().follows(NAME));
+    subscriptions.wait_for_session(NAME).await;
+    assert!(subscriptions.state().follows(NAME));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_class_appends_few_entries_beside_its_commands() {
     let engine = Engine::with_endpoint(&[1, 1, 1]).await;
     let mut causes = Vec::new();
