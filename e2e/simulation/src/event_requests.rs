@@ -19,6 +19,12 @@ pub(crate) fn tick(cluster: &Cluster) {
         if feed.route.receiver.is_some() || !is_handled {
             continue;
         }
+        feed.is_resend_open = false;
+        // The first conflict is left to the sender. Waiting a minute for each would outlast the run.
+        let refuses_all =
+            report.problem.as_ref().is_some_and(|problem| problem.contains("refuses every event"));
+        let is_needless =
+            |cause| feed.accepted.contains(&cause) && (refuses_all || feed.first_conflict != Some(cause));
         let stalled_at =
             report.next_event.and_then(|number| Some((number, &feed.events.get(number as usize - 1)?.1)));
         let what = match stalled_at {
@@ -26,13 +32,13 @@ pub(crate) fn tick(cluster: &Cluster) {
                 feed.ask("resume {}");
                 "subscriptions resumed"
             }
-            Some((number, event)) if is_invalid(event) => {
-                feed.passable.insert(event.cause);
-                feed.ask(&format!("skip {{}} {number}"));
+            Some((number, event)) if is_invalid(event) || is_needless(event.cause) => {
+                let cause = event.cause;
+                feed.skip(number, cause);
                 "events skipped"
             }
             _ if resends => {
-                feed.ask("resend {} all");
+                feed.resend_all();
                 "requests to resend"
             }
             _ => continue,

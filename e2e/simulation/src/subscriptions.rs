@@ -32,9 +32,7 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
     let withheld = AppendedEvents::withheld(record);
     feed.withheld.extend(&withheld);
     for event in &events {
-        if withheld.contains(&event.cause) {
-            feed.passable.insert(event.cause);
-        } else if feed.route.receiver.is_some() {
+        if feed.route.receiver.is_some() && !withheld.contains(&event.cause) {
             feed.accepted.insert(event.cause);
         }
     }
@@ -123,7 +121,7 @@ pub(crate) fn unfinished(world: &World, class: ClassId, sidecar: &Sidecar) -> Op
                 "subscription {name} has neither delivered nor listed the event of position {cause}"
             ));
         }
-        if let Some(cause) = listed.iter().find(|cause| !feed.passable.contains(cause)) {
+        if let Some(cause) = listed.iter().find(|cause| !feed.is_refused(**cause)) {
             return Some(format!(
                 "subscription {name} lists the event of position {cause}, which nobody refused"
             ));

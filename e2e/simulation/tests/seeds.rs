@@ -52,6 +52,8 @@ fn seeds_with_subscriptions_deliver_every_event_in_order_under_faults() {
         ("events refused", 10),
         ("posts during an outage", 10),
         ("posts with a wrong secret", 10),
+        ("posts to an endpoint that is locked", 1),
+        ("conflicts for a repeat", 1),
         ("events accepted after a refusal", 5),
         ("subscriptions resumed", 1),
         ("requests to resend", 5),
