@@ -18,11 +18,15 @@ import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.jdk.Generators;
 import dev.decree.hook.jdk.SecureGenerators;
+import dev.decree.hook.jdk.Signatures;
 import dev.decree.hook.jdk.Stages;
 import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.jdk.Timers;
 import dev.decree.hook.jdk.Tls;
 import dev.decree.hook.jdk.Waits;
 import dev.decree.hook.jdk.WallClock;
+import dev.decree.hook.libraries.BouncyCastle;
+import dev.decree.hook.libraries.Coroutines;
 import dev.decree.hook.libraries.DroolsTimers;
 import dev.decree.hook.libraries.EventLoops;
 import dev.decree.hook.libraries.H2;
@@ -59,10 +63,12 @@ final class Rules {
         add(Waits.rules());
         add(Generators.rules());
         add(SecureGenerators.rules());
+        add(Signatures.rules());
         add(CollectionOrder.rules());
         add(Tls.rules());
         add(Tasks.rules());
         add(Stages.rules());
+        add(Timers.rules());
 
         add(JdkServer.rules());
         add(Tomcat.rules());
@@ -75,6 +81,8 @@ final class Rules {
         add(NettyClients.rules());
 
         add(EventLoops.rules());
+        add(Coroutines.rules());
+        add(BouncyCastle.rules());
         add(WebFlux.rules());
         add(H2.rules());
         add(HibernateIds.rules());

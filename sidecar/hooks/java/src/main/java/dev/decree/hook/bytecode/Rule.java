@@ -17,6 +17,11 @@ public record Rule(String className, Edit edit, boolean isRequired) {
         return new Rule(className, edit, true);
     }
 
+    /** Returns an {@linkplain #optional optional} rule that adds advice to methods. */
+    public static Rule optionalRule(String className, String methods, Advice... advice) {
+        return rule(className, methods, advice).optional();
+    }
+
     /** Returns this rule for something that only some versions of the class have. */
     public Rule optional() {
         return new Rule(className, edit, false);

@@ -65,7 +65,7 @@ public record Caller(String name, Role role) {
     }
 
     /** Removes the digits after each dollar sign. */
-    static String withoutNumbers(String name) {
+    public static String withoutNumbers(String name) {
         if (name.indexOf('$') < 0) {
             return name;
         }

@@ -10,12 +10,19 @@ public final class Command {
 
     private static final String LOAD = "load";
 
+    private final int generator;
     private final String position;
     private volatile boolean isFinished;
     private volatile long finishedAt;
 
-    Command(String position) {
+    Command(int generator, String position) {
+        this.generator = generator;
         this.position = position;
+    }
+
+    /** Returns whether the command has this generator or a later one. Generators 1 to 4 have the same values. */
+    public boolean hasGenerator(int first) {
+        return generator >= first;
     }
 
     /** Returns the log position in decimal. It is meaningless for a {@linkplain #isLoad load}. */

@@ -9,7 +9,7 @@ import java.util.HexFormat;
 public final class HookHeader {
     public static final String NAME = "decree-hook";
     /** The generators that the response to the probe lists. */
-    public static final String GENERATORS = "1,2,3,4";
+    public static final String GENERATORS = "1,2,3,4,5";
 
     private static final int TOKEN_LENGTH = 64;
     private static final int MAX_TIME_DIGITS = 15;
@@ -51,7 +51,11 @@ public final class HookHeader {
                 && isNumber(entropy, 16)
                 && entropy.length() == 2 * Entropy.SEED_LENGTH;
         return isValid
-                ? Scope.begin(position, Long.parseLong(time), HexFormat.of().parseHex(entropy))
+                ? Scope.begin(
+                        Integer.parseInt(generator),
+                        position,
+                        Long.parseLong(time),
+                        HexFormat.of().parseHex(entropy))
                 : null;
     }
 

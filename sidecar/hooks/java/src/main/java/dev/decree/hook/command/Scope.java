@@ -27,8 +27,8 @@ public final class Scope {
     }
 
     /** Returns the scope of a new command's handler. */
-    static Scope begin(String position, long logTime, byte[] seed) {
-        Command command = new Command(position);
+    static Scope begin(int generator, String position, long logTime, byte[] seed) {
+        Command command = new Command(generator, position);
         long busyReads = command.isLoad() ? CommandClock.BUSY_READS_IN_LOAD : CommandClock.BUSY_READS;
         CommandClock clock = new CommandClock(logTime, busyReads);
         return new Scope(command, new Entropy(seed), new ConcurrentHashMap<>(), clock, null);

@@ -24,12 +24,14 @@ public final class Scopes {
         @Override
         protected Stack initialValue() {
             Stack stack = new Stack();
-            stack.top = new Frame(null, NEW_THREADS.remove(Thread.currentThread()), null);
+            stack.inherited = NEW_THREADS.remove(Thread.currentThread());
+            stack.top = new Frame(null, stack.inherited, null);
             return stack;
         }
     };
 
     private static final class Stack {
+        private Scope inherited;
         private Frame top;
     }
 
@@ -59,6 +61,18 @@ public final class Scopes {
         return scope != null && scope.isLive() ? scope : null;
     }
 
+    /** Returns whether the running code belongs to a command of this generator or a later one. */
+    public static boolean hasGenerator(int first) {
+        Scope scope = current();
+        return scope != null && scope.command().hasGenerator(first);
+    }
+
+    /** Returns whether the current scope is the one in which the thread was started. */
+    public static boolean isInherited() {
+        Stack stack = STACKS.get();
+        return stack.top.scope == stack.inherited;
+    }
+
     /** Returns a {@linkplain Scope#continuation continuation} of the current scope, or null. */
     public static Scope continuation() {
         Scope scope = current();
@@ -77,6 +91,12 @@ public final class Scopes {
             scope.resume();
         }
         enter(scope);
+    }
+
+    /** Changes nothing, for advice that must enter some scope to match its {@link #exit}. */
+    public static void reenter() {
+        Stack stack = STACKS.get();
+        stack.top = new Frame(stack.top, stack.top.scope, stack.top.initialization);
     }
 
     /** Leaves the current command until the next {@link #exit}. */

@@ -9,6 +9,7 @@ import static dev.decree.hook.bytecode.Rule.rule;
 
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Nonces;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.WeakIdentityMap;
@@ -57,12 +58,13 @@ public final class SecureGenerators {
         }
     }
 
-    /** Replaces real random bytes with the next ones of the caller's stream, if it has one. */
+    /** Replaces real random bytes with the next ones of the caller's stream, if it has one. A signer has none. */
     public static byte[] overwrite(byte[] bytes) {
         Scope scope = Scopes.current();
         if (scope != null) {
             Caller caller = Caller.find();
-            if (!caller.isInfrastructure()) {
+            Nonces.warnOfDraw();
+            if (!caller.isInfrastructure() && !Nonces.isSigning()) {
                 scope.entropy().draw(caller.name(), bytes);
             }
         }

@@ -4,6 +4,7 @@ import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Advice.replaceArgument;
 import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.optionalRule;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.SUSPENDED;
 import static dev.decree.hook.command.Scopes.scoped;
@@ -40,6 +41,8 @@ public final class EventLoops {
                 rule(EVENT_LOOP, "doStartThread()", SUSPENDED),
                 rule(SCHEDULER, "schedule(Runnable, long, TimeUnit)", Tasks.DELAYED, continued),
                 rule("org/jboss/threads/EnhancedQueueExecutor", "execute(Runnable)", Tasks.BIND_RUNNABLE),
+                // A worker that a command has started also runs the tasks of reads.
+                optionalRule("org/jboss/threads/EnhancedQueueExecutor$ThreadBody", "run()", SUSPENDED),
                 rule(TASK_QUEUE, "execute(..)", Tasks.SUBMIT),
                 rule(TASK_QUEUE, Tasks.RUN_SUBMITTED),
                 rule(

@@ -5,6 +5,8 @@ import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.charset.StandardCharsets;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 
 /**
  * Reports the hook's problems to the sidecar and on standard error.
@@ -13,6 +15,8 @@ import java.nio.charset.StandardCharsets;
  * otherwise has the first cause.
  */
 public final class Status {
+    private static final Set<String> WARNED = ConcurrentHashMap.newKeySet();
+
     private static File file;
     private static volatile boolean hasFailed;
 
@@ -36,6 +40,13 @@ public final class Status {
     /** Reports a problem that may be harmless. */
     public static void warn(String message) {
         System.err.println("decree: warning: " + message);
+    }
+
+    /** Does the same, unless the process has already printed this message. */
+    public static void warnOnce(String message) {
+        if (WARNED.add(message)) {
+            warn(message);
+        }
     }
 
     /** Returns whether {@link #fail} was called. */

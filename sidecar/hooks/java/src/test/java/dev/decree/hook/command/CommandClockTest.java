@@ -9,7 +9,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 class CommandClockTest {
-    private final CommandClock clock = Scope.begin("1", 0, new byte[0]).clock();
+    private final CommandClock clock = Scope.begin(5, "1", 0, new byte[0]).clock();
 
     @ParameterizedTest
     @CsvSource({"50, 40, 0", "50, 41, 2050", "250, 1, 0", "251, 1, 251", "1000, 2, 2000"})
@@ -23,7 +23,7 @@ class CommandClockTest {
     @ParameterizedTest
     @CsvSource({"1, 100000", "load, 10000000"})
     void theClockStandsStillUntilItIsReadInABusyLoop(String position, int freeReads) {
-        CommandClock busy = Scope.begin(position, 0, new byte[0]).clock();
+        CommandClock busy = Scope.begin(5, position, 0, new byte[0]).clock();
         for (int i = 1; i < freeReads; i++) {
             busy.read();
         }

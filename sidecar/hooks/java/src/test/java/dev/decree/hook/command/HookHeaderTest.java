@@ -17,7 +17,7 @@ class HookHeaderTest {
     private final HookHeader header = new HookHeader(TOKEN);
 
     @ParameterizedTest
-    @ValueSource(ints = {1, 2, 3, 4})
+    @ValueSource(ints = {1, 2, 3, 4, 5})
     void everyGeneratorIsAccepted(int generator) {
         Scope scope = header.parseCommand(TOKEN + " " + generator + " 18446744073709551615 1234 " + ENTROPY);
         assertEquals("18446744073709551615", scope.command().position());
@@ -36,7 +36,7 @@ class HookHeaderTest {
             strings = {
                 "",
                 "probe",
-                "5 1 1 E",
+                "6 1 1 E",
                 ", 1 1 E",
                 "4 -1 1 E",
                 "4  1 E",

@@ -27,6 +27,8 @@ public final class Replica implements AutoCloseable {
 
     static final String PORT_PREFIX = "listening on ";
 
+    private static final int NEWEST_GENERATOR = 5;
+
     private final HttpClient client =
             HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     private final Path directory;
@@ -53,7 +55,16 @@ public final class Replica implements AutoCloseable {
 
     /** Returns the hook's header for a command. Its entropy is its position as a 256-bit number. */
     public static String header(long position, long logTime) {
-        return "%s 4 %d %d %064x".formatted(TOKEN, position, logTime, position);
+        return header(NEWEST_GENERATOR, position, logTime);
+    }
+
+    private static String header(int generator, long position, long logTime) {
+        return "%s %d %d %d %064x".formatted(TOKEN, generator, position, logTime, position);
+    }
+
+    /** Runs a scenario as the command at position 1 of a log with this generator. */
+    public String commandOfGenerator(int generator, Scenario scenario) throws Exception {
+        return body(send(scenario.path(), header(generator, 1, LOG_TIME)));
     }
 
     /** Runs a scenario as the command at position 1. */
