@@ -8,6 +8,7 @@ const crypto = require('node:crypto');
 const { setImmediate } = require('node:timers');
 const { forCaller } = require('./callers.cjs');
 const { patch } = require('./patch.cjs');
+const { mayDrawNonce } = require('./signers.cjs');
 const { callerContext } = require('./tracers.cjs');
 
 /** @typedef {import('./command.cjs').Context} Context */
@@ -65,7 +66,7 @@ function hookCrypto() {
 function replace(owner, name, duringCommand) {
   patch(owner, name, (real) => function draw(...args) {
     const context = callerContext();
-    if (context === undefined) return Reflect.apply(real, this, args);
+    if (context === undefined || mayDrawNonce(context)) return Reflect.apply(real, this, args);
     return duringCommand(forCaller(context, draw), real.bind(this), args);
   });
 }

@@ -4,7 +4,7 @@
 const { createHash } = require('node:crypto');
 
 /** Version 3 has the values of version 2, for commands that may overlap. Version 4 builds on 3. */
-const GENERATOR_VERSIONS = [1, 2, 3, 4];
+const GENERATOR_VERSIONS = [1, 2, 3, 4, 5];
 const ENTROPY_BYTES = 32;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);

@@ -10,12 +10,13 @@ const { patch } = require('./patch.cjs');
 const { QUEUE_RULES, adaptQueueExports } = require('./queues.cjs');
 const { rewrite } = require('./rewrite.cjs');
 const { RUNTIME } = require('./runtime.cjs');
+const { SIGNER_RULES, noteSigner } = require('./signers.cjs');
 const { stackIncludes } = require('./stack.cjs');
 const { isTracer, noteTracer } = require('./tracers.cjs');
 const { noteImport, runIn } = require('./tracking.cjs');
 const { warnIfUncovered } = require('./uncovered.cjs');
 
-const RULES = [...AGENT_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES];
+const RULES = [...AGENT_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES, ...SIGNER_RULES];
 /** Allows for a few wrappers around `fs`, such as those of tracing agents. */
 const LOADER_STACK_DEPTH = 6;
 /** Packages that work only if they load after the hook. An alias may add a version to the name. */
@@ -72,6 +73,7 @@ function isModuleRead(args) {
 
 /** @param {string} file */
 function noteFile(file) {
+  noteSigner(file);
   noteTracer(file);
   warnIfUncovered(file);
 }

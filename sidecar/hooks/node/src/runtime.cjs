@@ -1,6 +1,7 @@
 // The functions that adapted library sources call.
 'use strict';
 
+const { randomInt } = require('node:crypto');
 const { branched } = require('./branches.cjs');
 const { forCaller } = require('./callers.cjs');
 const { callerContext } = require('./tracers.cjs');
@@ -54,6 +55,13 @@ const runtime = {
     const command = currentContext()?.command;
     return command === undefined || command.version === 1 ? undefined : command.nextOrderedUuid();
   },
+
+  /**
+   * Returns an integer from the operating system's randomness, also during start-up and in a command.
+   *
+   * @param {number} limit
+   */
+  realInteger: (limit) => runIn(undefined, randomInt, undefined, [limit]),
 
   /** `Math.random` for a tracer. */
   tracerRandom: () => (currentContext()?.command.version === 1 ? Math.random() : runIn(undefined, Math.random, Math, [])),

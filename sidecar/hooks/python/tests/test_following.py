@@ -192,3 +192,13 @@ def test_a_forked_child_leaves_the_command():
         if child == 0:
             os._exit(0 if observe() is None else 1)
     assert os.waitpid(child, 0)[1] == 0
+
+
+def test_a_reads_callback_gets_no_values_of_the_command_that_completes_the_future() -> None:
+    future: Future[None] = Future()
+    times: list[float] = []
+    with read():
+        future.add_done_callback(lambda _: times.append(time.time()))
+    with command():
+        future.set_result(None)
+    assert times[0] > LOG_TIME + 1

@@ -71,6 +71,9 @@ def patch_callbacks(module: Any) -> None:
     def add_done_callback(self: Any, fn: Any) -> None:
         scope = command_scope()
         own = fork("callback", fn) if scope is not None and has_forks(scope) else None
+        caller = current.get()
+        if caller is not None and not caller.request.is_command:
+            own = caller  # A command may complete the future, and a read must not get its values.
         real_add(self, fn if own is None else lambda future: run_in(own.resumed(None), fn, future))
 
 

@@ -1,7 +1,8 @@
 """Covers libraries that have their own clock, entropy or state, and warns about those that are not covered.
 
 Under generator 1 the covered native functions never gave repeatable values. They now do, from streams of their own, so
-that all other values stay as they were. A version of a library that lacks what is patched here is left alone.
+that all other values stay as they were. A version of a library that lacks what is patched here is left alone,
+except that an unknown signer fails the hook, because its nonces could repeat.
 """
 
 from __future__ import annotations

@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
 HEADER = "decree-hook"
 PROBE_PATH = "/.decree/hook"
-SUPPORTED_VERSIONS = "1,2,3,4"
+SUPPORTED_VERSIONS = "1,2,3,4,5"
 
-_COMMAND = re.compile(r"([1-4]) ([0-9]{1,20}|load) ([0-9]{1,20}) ([0-9a-fA-F]{64})")
+_COMMAND = re.compile(r"([1-5]) ([0-9]{1,20}|load) ([0-9]{1,20}) ([0-9a-fA-F]{64})")
 
 
 def begin(values: Iterable[str], method: str, path: str) -> Request | None:
