@@ -27,7 +27,7 @@ fn the_hook_is_injected_into_restricted_pods_whose_image_has_only_a_jre() -> Res
         let mut engine = guides::example(GUIDE)?;
         engine["spec"]["agents"][0]["app"] = json!({
             "port": 8000,
-            "deterministic": {"runtime": "Java", "generator": 4, "javaToolOptions": options},
+            "deterministic": {"runtime": "Java", "generator": 5, "javaToolOptions": options},
         });
         namespace.apply_on(engine, Backend::Raft)?;
         let before = start(namespace, &options)?;

@@ -1,7 +1,7 @@
 //! Applies the flags of `decree dev` to an engine that will run on a cluster.
 
 use anyhow::Result;
-use decree_wire::hook::GENERATOR_4;
+use decree_wire::hook::GENERATOR_5;
 use serde_json::Value;
 
 use super::options::{Options, Rule, SpecFlags};
@@ -16,7 +16,7 @@ pub(crate) fn apply(rules: &[Rule], flags: &SpecFlags, spec: &mut Value) -> Resu
     implied::set_rules(&options, class);
     overrides::apply(flags, class)?;
     if flags.deterministic.is_some() {
-        class["app"]["deterministic"]["generator"] = GENERATOR_4.into();
+        class["app"]["deterministic"]["generator"] = GENERATOR_5.into();
     }
     if flags.state_check.is_some() {
         // Commands wait during a check, so the local interval is too short.

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_sidecar::backup::Summary;
-use decree_wire::hook::GENERATOR_4;
+use decree_wire::hook::GENERATOR_5;
 use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
@@ -264,7 +264,7 @@ impl Saved {
             skipped: BTreeSet::new(),
             unaffected: BTreeMap::new(),
             accepted_replay: None,
-            generator: Some(GENERATOR_4.cast_signed()),
+            generator: Some(GENERATOR_5.cast_signed()),
             import: export.map(|export| SavedImport {
                 id: export.id.clone(),
                 first_position: export.first_position,

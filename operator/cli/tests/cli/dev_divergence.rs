@@ -177,7 +177,7 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
 }
 
 #[test]
-fn only_a_new_directory_defaults_to_generator_4() {
+fn only_a_new_directory_defaults_to_generator_5() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let load = |name: &str| -> serde_json::Value {
@@ -187,6 +187,11 @@ fn only_a_new_directory_defaults_to_generator_4() {
         drop(run(directory.path(), &["--deterministic=python", "--agents=1"]));
         load("spec.json")["agents"][0]["app"]["deterministic"].take()
     };
+    assert_eq!(hook_of_a_run()["generator"], 5);
+
+    let mut earlier = load("decree.json");
+    earlier["generator"] = 4.into();
+    std::fs::write(state.join("decree.json"), earlier.to_string()).unwrap();
     assert_eq!(hook_of_a_run()["generator"], 4);
 
     let mut released = load("decree.json");

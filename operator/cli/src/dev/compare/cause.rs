@@ -1,5 +1,7 @@
 //! Names the likely cause of a difference, from when it appeared, its pattern and the class's settings. No I/O.
 
+use decree_wire::hook::GENERATOR_5;
+
 use super::pattern::Pattern;
 
 /// The first generator with a stream for each function, ordered results and short waits that leave the clock alone.
@@ -155,7 +157,7 @@ impl Evidence {
     fn remedy(&self, effect: &str, change: &str) -> String {
         if self.generator.is_some_and(|generator| generator < STABLE_GENERATOR) {
             format!(
-                "Generator {STABLE_GENERATOR} {effect}: set app.deterministic.generator to {STABLE_GENERATOR}, and \
+                "Generator {GENERATOR_5} {effect}: set app.deterministic.generator to {GENERATOR_5}, and \
                  run again with --reset."
             )
         } else {
@@ -199,10 +201,10 @@ mod tests {
             (Trial::Restored(7), Pattern::Generated, "one-time work"),
             (Trial::Restored(7), Pattern::Unknown, "one-time work"),
         ] {
-            for generator in [2, 3, 4] {
+            for generator in [2, 3, 4, 5] {
                 let advice = hooked(trial, generator).explain(pattern).unwrap();
                 assert!(advice.contains(cause), "{advice}");
-                assert_eq!(advice.contains("generator to 4"), generator < 4, "{advice}");
+                assert_eq!(advice.contains("generator to 5"), generator < 4, "{advice}");
             }
         }
     }

@@ -81,7 +81,7 @@ impl Reports {
         };
         let unrecorded = launch.upstreams.iter().filter(|(_, is_recorded)| !**is_recorded);
         let generator = match launch.hook {
-            // This hook follows the same rules, whichever generator the class names.
+            // This hook has the rules of that generator, even if the class names an earlier one.
             Some(Runtime::Java) => Some(STABLE_GENERATOR),
             _ => launch.settings.extensions.deterministic.as_ref().map(|hook| hook.generator),
         };

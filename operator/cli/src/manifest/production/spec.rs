@@ -2,6 +2,8 @@
 
 use decree_crds::DecisionEngineSpec;
 use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
+use decree_crds::engine::deterministic::Runtime;
+use decree_wire::hook::GENERATOR_5;
 
 use crate::render::finding::Finding;
 
@@ -56,7 +58,30 @@ fn class(agent: &Agent) -> Vec<Finding> {
             "Remove digest: None, and list the fields that vary in digestIgnore.",
         ));
     }
+    findings.extend(generator(agent));
     findings
+}
+
+/// Java's own signers are affected. In the other runtimes, only some libraries are.
+fn generator(agent: &Agent) -> Option<Finding> {
+    let hook = agent.app.deterministic.as_ref()?;
+    if hook.generator >= Some(GENERATOR_5.cast_signed()) {
+        return None;
+    }
+    let name = &agent.class;
+    let fix = "Set app.deterministic.generator to 5. Then rotate every ECDSA, DSA or similar key that a command has \
+               signed with.";
+    if matches!(hook.runtime, Runtime::Java) {
+        let message = format!(
+            "The generator of class {name} can give two signatures the same nonce, which reveals the private key."
+        );
+        return Some(Finding::failure("SigningKeysExposed", message, fix));
+    }
+    let message = format!(
+        "With the generator of class {name}, a signing library that is not native code can repeat a nonce, which \
+         reveals the private key."
+    );
+    Some(Finding::warning("GeneratorOutdated", message, fix))
 }
 
 fn durability(spec: &DecisionEngineSpec) -> Vec<Finding> {

@@ -52,6 +52,10 @@ WritersUnauthenticated DeliverHeadersUnprotected | {class: {replicate: {authoriz
 LocalApiUnrestricted | {engine: {spec: {restrictLocalApi: false}}}
 LocalApiOpened | {class: {localApi: [Commands]}}
 ProcessesShared | {pods: {spec: {template: {spec: {shareProcessNamespace: true}}}}}
+SigningKeysExposed | {class: {app: {deterministic: {runtime: Java}}}}
+SigningKeysExposed | {class: {app: {deterministic: {runtime: Java, generator: 4}}}}
+GeneratorOutdated | {class: {app: {deterministic: {runtime: Python, generator: 4}}}}
+| {class: {app: {deterministic: {runtime: Java, generator: 5}}}}
 NoStateCheck | {class: {app: {stateCheck: null}}}
 NoDigest | {class: {digest: None}}
 NoSnapshots | {engine: {spec: {snapshots: null}}}
