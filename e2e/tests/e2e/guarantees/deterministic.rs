@@ -76,13 +76,13 @@ fn the_hook_is_turned_on_after_a_rollout_and_a_pod_without_it_stays_unready() ->
     })
 }
 
-/// Waits for a settings entry of protocol level 17 beyond the position `after`, and returns its position.
+/// Waits for a settings entry of protocol level 20 beyond the position `after`, and returns its position.
 fn wait_for_settings(namespace: &Namespace, after: Option<u64>) -> Result<u64> {
     namespace.wait("a new settings entry", TIMEOUT, || {
         let settings = namespace.get_json("decisionengine", ENGINE)?["status"]["topic"]["settings"].take();
         Ok(settings["position"]
             .as_u64()
-            .filter(|position| Some(*position) > after && settings["level"] == 17))
+            .filter(|position| Some(*position) > after && settings["level"] == 20))
     })
 }
 
