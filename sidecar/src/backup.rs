@@ -27,7 +27,7 @@ pub use error::Error;
 pub use export::request::{Point, Request};
 pub use format::packaging::Packaging;
 pub(crate) use format::revisions::RevisionTracker;
-pub use format::revisions::{ClassRevisions, RevisionRange};
+pub use format::revisions::{ClassRevisions, Crossing, RevisionRange, StateChange};
 pub use format::summary::{SnapshotSummary, Summary};
 pub(crate) use format::verify::{copy_record, decompress};
 pub use format::verify::{inspect, verify};

@@ -51,6 +51,7 @@ pub(crate) use self::core::schedules::ActiveSchedules;
 pub(crate) use self::core::totals::{AppliedTotals, LogTotals};
 pub(crate) use self::core::{audience, log_index};
 use apply::ApplyLoop;
+pub(crate) use capture::class_start;
 pub(crate) use checks::state_checker::StateChecker;
 pub use config::Config;
 pub(crate) use context::Options;

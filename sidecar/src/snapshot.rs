@@ -53,6 +53,7 @@ pub(crate) mod staged;
 pub(crate) mod staging;
 pub(crate) mod status;
 pub(crate) mod store;
+pub(crate) mod timeline;
 mod transfer;
 pub(crate) mod volume;
 #[cfg(decree_quickstart)]

@@ -19,6 +19,9 @@ use crate::snapshot::store::{Store, fetch_or_mark};
 use crate::util::ambient::{now_ms, random_id};
 
 mod base;
+mod candidates;
+mod late_events;
+mod log_start;
 mod open_calls;
 mod reader;
 pub(super) mod request;
@@ -59,8 +62,8 @@ impl Export {
                 "position {until} does not exist yet; the log's next position is {head}"
             )));
         }
-        let Base { snapshots, settings, subscriptions, start } =
-            Base::choose(&source, &request, &lineage, head).await?;
+        let Base { snapshots, store: overlay, settings, subscriptions, start } =
+            Box::pin(Base::choose(&source, &request, &lineage, head)).await?;
         let first_position = Position(head.0.saturating_add(MARGIN).next_multiple_of(ROUNDING));
         let history = History {
             engine: source.engine.clone(),
@@ -74,9 +77,13 @@ impl Export {
         let content = Content::History(Box::new(history));
         let header = Header { id: random_id().to_string(), created: now_ms(), first_position, content };
         let staged = match &source.snapshots {
-            Some((store, area)) if !header.snapshots().is_empty() => Some(AbortOnDropHandle::new(
-                tokio::spawn(stage(header.clone(), Arc::clone(store), area.create()?)),
-            )),
+            Some((store, area)) if !header.snapshots().is_empty() => {
+                Some(AbortOnDropHandle::new(tokio::spawn(stage(
+                    header.clone(),
+                    overlay.unwrap_or_else(|| Arc::clone(store)),
+                    area.create()?,
+                ))))
+            }
             Some(_) | None => None,
         };
         let selection =

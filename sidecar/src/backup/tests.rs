@@ -15,6 +15,7 @@ use crate::snapshot::manifest::AppState;
 
 pub(crate) mod engine;
 mod handovers;
+mod origins;
 mod subscriptions;
 
 fn command(n: u64, size: usize) -> Command {

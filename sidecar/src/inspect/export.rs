@@ -19,7 +19,7 @@ use super::scan::Scan;
 use super::source::{Facts, Reach, Source};
 use super::story::Story;
 use crate::backup::spool::Spool;
-use crate::backup::{self, Summary};
+use crate::backup::{self, StateChange, Summary};
 use crate::log::StoredEntry;
 use crate::replica::log_index::LogIndex;
 use crate::replica::{IdentityKey, decode_window_record};
@@ -90,7 +90,22 @@ impl ExportFile {
     /// Fails if the command is not found.
     pub async fn story(&self, lookup: &Lookup) -> Result<Story, Error> {
         let lookup = lookup.clone();
-        self.scan(move |scan| explain(scan, &lookup)).await
+        let mut story = self.scan(move |scan| explain(scan, &lookup)).await?;
+        for (class, revisions) in &self.summary().revisions {
+            let resync = revisions.crossed.iter().find(|crossing| {
+                crossing.change == StateChange::Resync && crossing.position >= story.position
+            });
+            if let Some(resync) = resync
+                && story.classes.iter().any(|told| told.class == *class && told.status.is_some())
+            {
+                story.notes.push(format!(
+                    "A resync at position {} gave class {class} the state and outcomes of one pod. Another pod may have \
+                     answered the client differently.",
+                    resync.position
+                ));
+            }
+        }
+        Ok(story)
     }
 
     /// # Errors

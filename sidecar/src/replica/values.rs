@@ -54,6 +54,11 @@ impl Values {
         }
     }
 
+    /// The last entry that the snapshot includes.
+    pub(crate) fn position(&self) -> Position {
+        self.last.position
+    }
+
     /// The state from which an agent of `class` decides the entries after the snapshot.
     pub(crate) fn log_state(&self, class: &str) -> LogState {
         let settings = ActiveSettings::new(self.settings.clone(), class);

@@ -11,6 +11,7 @@ use super::manifest::{
     ARCHIVE_FOLDER, DAMAGED_SUFFIX, Lineage, MANIFEST_SUFFIX, Manifest, REJECTED_SUFFIX, class_folder,
 };
 use super::store::{Listing, Store};
+use super::timeline::Timeline;
 
 /// The content of a store at one time.
 #[derive(Clone, Debug)]
@@ -29,7 +30,7 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    fn new(lineage: Lineage, files: Listing) -> Self {
+    pub(crate) fn new(lineage: Lineage, files: Listing) -> Self {
         let snapshots = Vec::new();
         let rejected = BTreeMap::new();
         let skips = Skips::default();
@@ -99,6 +100,10 @@ impl Catalog {
     /// A class's snapshots, oldest first.
     pub(crate) fn of<'a>(&'a self, class: &'a str) -> impl DoubleEndedIterator<Item = &'a Manifest> + Clone {
         self.snapshots.iter().filter(move |manifest| manifest.id.class == class)
+    }
+
+    pub(crate) fn timeline<'a>(&'a self, class: &'a str) -> Timeline<'a> {
+        Timeline::new(self.of(class), &self.lineage)
     }
 
     pub(super) fn is_rejected(&self, manifest: &Manifest) -> bool {
@@ -176,6 +181,8 @@ impl Catalog {
             self.trusted_of(class).rev().nth(keep.max(beyond.count() + 1) - 1).map(|first| first.id.position);
         let mut kept: Vec<&Manifest> =
             self.of(class).rev().filter(|manifest| Some(manifest.id.position) >= first).collect();
+        let timeline = self.timeline(class);
+        kept.retain(|manifest| !timeline.is_aborted(manifest));
         if self.unsupported.is_some() {
             return Vec::new();
         }
@@ -219,12 +226,13 @@ pub(crate) fn trim_bound<'a>(
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::snapshot::manifest::archive_part_name;
     use crate::snapshot::manifest::tests::{lineage, manifest};
+    use crate::snapshot::timeline::tests::Class;
 
-    fn catalog(snapshots: &[Manifest]) -> Catalog {
+    pub(crate) fn catalog(snapshots: &[Manifest]) -> Catalog {
         let parts = snapshots.iter().flat_map(Manifest::parts).map(|part| part.name.clone());
         let files = parts.chain(snapshots.iter().map(Manifest::name)).map(|name| (name, 1)).collect();
         Catalog { snapshots: snapshots.to_vec(), ..Catalog::new(lineage(), files) }
@@ -260,6 +268,21 @@ mod tests {
             |keep, manifest: &Manifest| catalog.garbage("a", keep, &[], false).contains(&manifest.name());
         assert_eq!([3, 2].map(|keep| is_deleted(keep, &snapshots[0])), [false, true]);
         assert_eq!([2, 1].map(|keep| is_deleted(keep, &origin)), [false, true]);
+    }
+
+    #[test]
+    fn the_next_attempt_prunes_the_origin_of_an_aborted_resync_but_not_of_a_completed_one() {
+        let class = Class::default()
+            .snapshot(10)
+            .resync(20, true)
+            .activate()
+            .resync(30, true)
+            .abort()
+            .resync(40, true);
+        let garbage = catalog(&class.snapshots).garbage("a", 1, &[], false);
+        let deleted: Vec<_> =
+            class.snapshots.iter().map(|manifest| garbage.contains(&manifest.name())).collect();
+        assert_eq!(deleted, [false, false, true, false]);
     }
 
     #[test]

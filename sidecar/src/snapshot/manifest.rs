@@ -169,8 +169,18 @@ impl Manifest {
     }
 
     /// Whether this is the empty state of a class at the entry that added it.
-    pub(super) fn is_start(&self) -> bool {
+    pub(crate) fn is_start(&self) -> bool {
         self.agent == START_AGENT
+    }
+
+    /// Whether this is the first pod's state, from which a class with `initialState: FirstPod` begins.
+    pub(crate) fn is_shared_start(&self) -> bool {
+        self.revisions.as_ref().is_some_and(|stored| stored.revisions.awaited_origin.is_some())
+    }
+
+    /// Whether it was imported, or is a class's start. Only those name their files by content.
+    pub(crate) fn is_derived(&self) -> bool {
+        self.values.name == self.id.part_name_by_content("values", &self.values.sha256)
     }
 
     /// Whether no command in this snapshot has been skipped since.

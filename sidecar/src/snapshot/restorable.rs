@@ -9,6 +9,7 @@ use super::Snapshots;
 use super::catalog::Catalog;
 use super::manifest::Manifest;
 use super::settings::Settings;
+use super::timeline::{Earliest, Timeline};
 
 /// Interval between checks of where a topic starts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,27 +38,63 @@ impl Snapshots {
         }
     }
 
-    /// The positions of the snapshots that retention keeps, among one class's `trusted` ones, oldest first.
-    pub(crate) fn retained(&self, settings: &Settings, mut trusted: Vec<&Manifest>) -> Vec<Position> {
+    /// The positions of the snapshots that retention keeps of one class. Its `trusted` ones are ordered oldest first.
+    pub(crate) fn retained(
+        &self,
+        settings: &Settings,
+        mut trusted: Vec<&Manifest>,
+        timeline: &Timeline<'_>,
+    ) -> Vec<Position> {
+        let Some(retention) = settings.retention else { return Vec::new() };
         // A snapshot on a member's volume is useless once that member has purged the entries after it.
         let start = if settings.has_bucket() { Position(0) } else { self.log_start().unwrap_or_default() };
         trusted.retain(|manifest| manifest.first_read() >= start);
-        settings.retention.map(|retention| retention.select(&trusted)).unwrap_or_default()
+        let mut selected = retention.select(&trusted, timeline);
+        selected.retain(|position| position.next() >= start);
+        selected
     }
 
-    /// The earliest time at which the class can be exported. `Some(None)` stands for the log's start, and `None` for
-    /// an unknown time.
+    /// The time from which the class can be exported at every moment. `Some(None)` stands for the log's start, and `None`
+    /// for an unknown time.
     pub(super) fn restorable_from(&self, settings: &Settings, catalog: &Catalog) -> Option<Option<i64>> {
         let start = self.log_start()?;
-        let oldest = catalog.trusted_of(&settings.class).find(|manifest| manifest.first_read() >= start);
-        match start {
-            // An imported snapshot is the start of the history.
-            Position(0) => Some(
-                oldest
-                    .filter(|manifest| manifest.id.position < settings.first_position)
-                    .map(|manifest| manifest.time),
-            ),
-            _ => oldest.map(|manifest| Some(manifest.time)),
+        let is_imported = |manifest: &Manifest| manifest.id.position < settings.first_position;
+        let is_usable = |manifest: &Manifest| {
+            // An import brings its unsent events along, although they precede its start.
+            let first =
+                if is_imported(manifest) { manifest.id.position.next() } else { manifest.first_read() };
+            catalog.is_sound(manifest) && first >= start
+        };
+        // An imported snapshot is the start of the history.
+        let has_log_start = start == Position(0) && !catalog.of(&settings.class).any(is_imported);
+        Some(match catalog.timeline(&settings.class).earliest(has_log_start, is_usable)? {
+            Earliest::LogStart => None,
+            Earliest::Snapshot(manifest) => Some(manifest.time),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::position::EngineName;
+
+    use super::*;
+    use crate::snapshot::catalog::tests::catalog;
+    use crate::snapshot::retention::Retention;
+    use crate::snapshot::timeline::tests::Class;
+
+    #[test]
+    fn the_logs_start_is_restorable_only_while_pruning_keeps_the_first_origin() {
+        let snapshots = Snapshots::default();
+        snapshots.set_log_start(Position(0));
+        let engine = EngineName { namespace: "n".into(), name: "e".into() };
+        for (retention, expected) in [(Some(Retention::from_millis(100_000)), None), (None, Some(30))] {
+            let settings = Settings { class: "a".into(), retention, ..Settings::new(engine.clone()) };
+            let mut catalog = catalog(&Class::default().first_start(10).snapshot(20).snapshot(30).snapshots);
+            let retained = snapshots.retained(&settings, catalog.trusted(), &catalog.timeline("a"));
+            let garbage = catalog.garbage("a", 1, &retained, false);
+            catalog.snapshots.retain(|manifest| !garbage.contains(&manifest.name()));
+            assert_eq!(snapshots.restorable_from(&settings, &catalog), Some(expected));
         }
     }
 }

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use decree_wire::position::Position;
 
 use super::manifest::Manifest;
+use super::timeline::Timeline;
 
 /// The number of time slots in one period. Slots start at the Unix epoch, so a snapshot never changes its slot.
 const SLOTS: i64 = 24;
@@ -34,21 +35,21 @@ impl Retention {
         snapshots.iter().rposition(|manifest| manifest.time <= cutoff)
     }
 
-    /// Selects the anchor, or else the oldest, the first of each later slot, and each later one from which a revision
-    /// started. `trusted` are one class's snapshots, oldest first.
-    pub(crate) fn select(self, trusted: &[&Manifest]) -> Vec<Position> {
+    /// Selects the anchor, or else the oldest, the first of each later slot, and the origins that the positions after the
+    /// anchor need. `trusted` are those of the timeline's snapshots that may replace the log, oldest first.
+    pub(crate) fn select(self, trusted: &[&Manifest], timeline: &Timeline<'_>) -> Vec<Position> {
         let width = (self.period_ms / SLOTS).max(1);
-        let mut slots = BTreeSet::new();
+        let anchor = self.anchor(trusted);
         // Each origin names the one before it, so pruning the snapshots between them loses none.
-        let origins: BTreeSet<Position> = trusted
-            .iter()
-            .filter_map(|manifest| manifest.revisions.as_ref()?.revisions.active.origin)
-            .collect();
-        let candidates = trusted.iter().skip(self.anchor(trusted).unwrap_or(0));
-        let selected = candidates.filter(|manifest| {
-            slots.insert(manifest.time.div_euclid(width)) || origins.contains(&manifest.id.position)
-        });
-        selected.map(|manifest| manifest.id.position).collect()
+        let origins = timeline.origins_after(anchor.map(|index| trusted[index].id.position));
+        let mut selected: BTreeSet<Position> = origins.iter().map(|origin| origin.position).collect();
+        let mut slots = BTreeSet::new();
+        for manifest in &trusted[anchor.unwrap_or(0)..] {
+            if slots.insert(manifest.time.div_euclid(width)) {
+                selected.insert(manifest.id.position);
+            }
+        }
+        selected.into_iter().collect()
     }
 
     /// The position from which the log is needed: that of the oldest snapshot, or 0 while a class has none that is old
@@ -67,12 +68,16 @@ impl Retention {
 mod tests {
     use super::*;
     use crate::protocol::revisions::{Format, Revisions, StoredRevisions};
-    use crate::snapshot::manifest::tests::manifest;
+    use crate::snapshot::manifest::tests::{lineage, manifest};
 
     const HOUR: i64 = 3_600_000;
 
     fn taken(class: &str, position: u64, time: i64) -> Manifest {
         Manifest { time, ..manifest(class, position) }
+    }
+
+    fn select(retention: Retention, kept: &[Manifest]) -> Vec<Position> {
+        retention.select(&kept.iter().collect::<Vec<_>>(), &Timeline::new(kept, &lineage()))
     }
 
     #[test]
@@ -83,14 +88,14 @@ mod tests {
         let mut time = 1234_i64;
         for position in 1..3000 {
             kept.push(taken("a", position, time));
-            let selected = retention.select(&kept.iter().collect::<Vec<_>>());
+            let selected = select(retention, &kept);
             kept.retain(|manifest| {
                 manifest.id.position.0 + 3 > position || selected.contains(&manifest.id.position)
             });
             assert!(kept.len() <= 24 + 2 + 3, "{} snapshots", kept.len());
             assert!(kept[0].time <= start.max(time - HOUR), "the period is not covered at {position}");
             assert!(kept[1..].iter().all(|manifest| manifest.time > time - HOUR));
-            assert_eq!(retention.select(&kept.iter().collect::<Vec<_>>()), selected, "another agent agrees");
+            assert_eq!(select(retention, &kept), selected, "another agent agrees");
             time += if position % 1000 == 500 { HOUR / 2 } else { 10_000 };
         }
     }
@@ -110,10 +115,13 @@ mod tests {
                 began: None,
             }));
             if [3, 4, 7].contains(&position) {
+                revisions.began = Some(new.id.position);
+                revisions.changed = Position(position + 10);
+                revisions.active.first = new.id.position.next();
                 revisions.active.origin = Some(new.id.position);
             }
             kept.push(new);
-            let selected = retention.select(&kept.iter().collect::<Vec<_>>());
+            let selected = select(retention, &kept);
             kept.retain(|manifest| {
                 manifest.id.position.0 == position || selected.contains(&manifest.id.position)
             });

@@ -53,7 +53,7 @@ impl Snapshots {
         events: LoggedEvents,
         revisions: Option<Box<StoredRevisions>>,
         values: Vec<u8>,
-    ) -> Result<(), Error> {
+    ) -> Result<Manifest, Error> {
         let snapshots = self.clone();
         let staging = self.staging()?.create()?;
         let files = StagedFiles(staging.clone());
@@ -75,7 +75,11 @@ impl Snapshots {
             Ok(rename(manifest, &staging)?)
         })
         .await?;
-        self.on_main_runtime(async move { Box::pin(snapshots.import(&manifest, &files)).await }).await
+        self.on_main_runtime(async move {
+            Box::pin(snapshots.import(&manifest, &files)).await?;
+            Ok(manifest)
+        })
+        .await
     }
 }
 

@@ -58,7 +58,8 @@ impl Snapshots {
     /// Deletes the files of a class that its kept snapshots do not need.
     pub(crate) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
         let Some(settings) = self.settings() else { return Ok(()) };
-        let retained = self.retained(&settings, catalog.trusted_of(class).collect());
+        let retained =
+            self.retained(&settings, catalog.trusted_of(class).collect(), &catalog.timeline(class));
         // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
         let garbage =
             catalog.garbage(class, settings.configured.keep as usize, &retained, !settings.has_bucket());

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use decree_sidecar::backup::{self, RevisionRange, SnapshotSummary, Summary};
+use decree_sidecar::backup::{self, ClassRevisions, Crossing, RevisionRange, SnapshotSummary, Summary};
 use decree_wire::delivery::format_time;
 
 use crate::util::input;
@@ -86,9 +86,10 @@ pub(crate) fn restore_advice(summary: &Summary) -> impl Iterator<Item = String> 
 }
 
 fn handover_warning(summary: &Summary) -> Option<String> {
-    let position = summary.revisions.values().filter_map(|revisions| revisions.crossed_handover).max()?;
+    let crossings = summary.revisions.values().filter_map(ClassRevisions::last_crossing);
+    let Crossing { position, change, .. } = crossings.max_by_key(|crossing| crossing.position)?;
     Some(format!(
-        "warning: the export crosses a handover at position {position}, so it suits only a backtest. For a restore, \
+        "warning: the export crosses a {change} at position {position}, so it suits only a backtest. For a restore, \
          export without --since.\n"
     ))
 }

@@ -48,6 +48,9 @@ struct Report {
     snapshots: Vec<Snapshot>,
     /// The earliest time that every agent can export. `None` if none has reported a limit.
     restorable_from: Option<Timestamp>,
+    /// No agent of some class knows that time.
+    #[serde(skip)]
+    is_restorable_unknown: bool,
     read_only: bool,
     subscriptions: Vec<SubscriptionStatus>,
     /// The engine's conditions that explain why it refuses writes or does not send events.
@@ -113,13 +116,21 @@ fn report(engine: Engine) -> Report {
         agents: engine.agents.iter().map(agent_report).collect(),
         snapshots: engine.snapshots,
         restorable_from: (engine.agents.iter())
-            .filter_map(|agent| agent.status.as_ref().ok()?.snapshots.as_ref()?.restorable_from)
+            .filter_map(|agent| agent.status.as_ref().ok()?.snapshots.as_ref()?.restorable_from?)
             .max()
             .and_then(|time| Timestamp::from_millisecond(time).ok()),
+        is_restorable_unknown: is_restorable_unknown(&engine.agents),
         read_only: engine.read_only,
         subscriptions: engine.subscriptions,
         conditions: engine.conditions,
     }
+}
+
+fn is_restorable_unknown(agents: &[Agent]) -> bool {
+    let knows =
+        |agent: &Agent| Some(agent.status.as_ref().ok()?.snapshots.as_ref()?.restorable_from.is_some());
+    let mut unsure = agents.iter().filter(|agent| knows(agent) == Some(false));
+    unsure.any(|agent| !agents.iter().any(|peer| peer.class == agent.class && knows(peer) == Some(true)))
 }
 
 fn agent_report(agent: &Agent) -> AgentReport {
@@ -156,7 +167,9 @@ fn describe(report: &Report) -> String {
     for Snapshot { class, position, bytes, time } in snapshots {
         text += &format!("Last snapshot of {class}: position {position}, {bytes} bytes, taken at {time}\n");
     }
-    if let Some(time) = report.restorable_from {
+    if report.is_restorable_unknown {
+        text += "Restorable from: unknown\n";
+    } else if let Some(time) = report.restorable_from {
         text += &format!("Restorable from: {time}\n");
     } else if agents.iter().any(|agent| agent.position.is_some()) {
         text += "Restorable from: the log's start\n";

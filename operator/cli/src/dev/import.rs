@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_sidecar::backup::{self, SnapshotSummary, Summary};
+use decree_sidecar::backup::{self, Crossing, SnapshotSummary, Summary};
 use decree_wire::entry::Entry;
 use tokio::time::{Instant, sleep};
 
@@ -46,6 +46,11 @@ impl Export {
     pub(super) fn snapshot(&self, class: &str) -> Option<&SnapshotSummary> {
         let mut snapshots = self.summary.snapshots.iter();
         snapshots.find(|snapshot| snapshot.class.as_deref().is_none_or(|name| name == self.class(class)))
+    }
+
+    /// The changes of the state of the local class `class` that a replay does not repeat.
+    pub(super) fn crossed(&self, class: &str) -> &[Crossing] {
+        self.summary.revisions.get(self.class(class)).map_or(&[], |revisions| &revisions.crossed)
     }
 
     /// Returns once all of the export is in the log of the sidecar at `api`, which may still be starting.

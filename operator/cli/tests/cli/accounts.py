@@ -1,7 +1,8 @@
 """Opens accounts, and keeps them in memory and in a file, beside a secret that it draws at its first start.
 
 Its argument is a file that stands for its code. With "migrate", it gives each account a random token when it loads
-them. With "fixed", an account that is opened with the name "random" gets no random number.
+them. With "fixed", an account that is opened with the name "random" gets no random number, and one with the name
+"secret" does not get the secret as its number.
 """
 
 import json
@@ -47,6 +48,8 @@ class Handler(BaseHTTPRequestHandler):
         account = {"name": body, "token": "new"} if CODE == "migrate" else {"name": body}
         if body == "random" and CODE != "fixed":
             account["number"] = secrets.token_hex(8)
+        if body == "secret" and CODE != "fixed":
+            account["number"] = state["secret"]
         state["accounts"].append(account)
         FILE.write_text(json.dumps(state))
         self.respond(account)

@@ -25,8 +25,9 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::catalog::{Catalog, trim_bound};
 use crate::snapshot::copies::Copies;
 use crate::snapshot::error::Error;
-use crate::snapshot::manifest::Manifest;
+use crate::snapshot::manifest::{Lineage, Manifest};
 use crate::snapshot::settings::Settings;
+use crate::snapshot::timeline::Timeline;
 
 pub(crate) mod peers;
 
@@ -149,7 +150,7 @@ impl Compaction {
         settled &= durable.clone().count() == catalog.snapshots.len();
         // With S3, the catalog is refreshed in the background after each announcement.
         settled &= *self.snapshots.saved().borrow() <= catalog.snapshots.last().map(Manifest::key);
-        self.log.node.holders.set(is_local.then(|| self.holders(&catalog.snapshots, &inventories)).flatten());
+        self.log.node.holders.set(is_local.then(|| self.holders(&catalog, &inventories)).flatten());
 
         // A full disk outweighs a fallback for the first snapshot, a rebuild of the local application, and retention.
         let urgent = self.log.disk_warning().is_some();
@@ -292,13 +293,16 @@ impl Compaction {
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
         let mut retained = BTreeSet::new();
         for class in &settings.classes {
+            let is_of_class = |manifest: &&Manifest| manifest.id.class == *class;
+            let timeline = Timeline::new(manifests.iter().copied().filter(is_of_class), &catalog.lineage);
+            manifests.retain(|manifest| !(is_of_class(manifest) && timeline.is_aborted(manifest)));
             if self.log.disk_warning().is_some() {
                 continue;
             }
-            let of_class = manifests.iter().rev().copied().filter(|manifest| manifest.id.class == *class);
+            let of_class = manifests.iter().rev().copied().filter(is_of_class);
             let trusted = of_class
                 .filter(|manifest| catalog.is_trusted(manifest) && !rejected.contains_key(&manifest.name()));
-            let positions = self.snapshots.retained(settings, trusted.collect());
+            let positions = self.snapshots.retained(settings, trusted.collect(), &timeline);
             retained.extend(positions.into_iter().map(|position| (class, position)));
         }
         let mut copies = BTreeMap::<&str, u32>::new();
@@ -352,21 +356,34 @@ impl Compaction {
     }
 
     /// The members that could replace this one as the holder of every class's state. `None` if the log suffices.
-    fn holders(&self, local: &[Manifest], inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
+    fn holders(&self, catalog: &Catalog, inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
         let first = self.log.node.position(self.log.node.store.first());
         // An imported snapshot lies before the log's start. Every member can unpack it from the log.
-        let local: Vec<_> =
-            local.iter().filter(|manifest| manifest.id.position >= self.log.node.position(0)).collect();
-        let covers = |inventory: &Inventory, own: &Manifest| {
-            // No older snapshot can stand in for a revision's origin.
-            let oldest = if own.id.origin_of.is_some() { own.key() } else { SnapshotKey::at(first) };
-            inventory.snapshots.iter().any(|other| other.id.class == own.id.class && other.key() >= oldest)
-        };
+        let local: Vec<_> = catalog
+            .snapshots
+            .iter()
+            .filter(|manifest| manifest.id.position >= self.log.node.position(0))
+            .collect();
         let complete = inventories
             .iter()
-            .filter(|(_, (_, inventory))| local.iter().all(|manifest| covers(inventory, manifest)));
+            .filter(|(_, (_, inventory))| can_replace(&inventory.snapshots, &local, first, &catalog.lineage));
         (!local.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
     }
+}
+
+/// Whether the `other` snapshots can rebuild every class that the `local` ones can, with a log that starts at `first`.
+fn can_replace(other: &[Manifest], local: &[&Manifest], first: Position, lineage: &Lineage) -> bool {
+    let classes: BTreeSet<&String> = local.iter().map(|manifest| &manifest.id.class).collect();
+    classes.into_iter().all(|class| {
+        let both = local.iter().copied().chain(other).filter(|manifest| manifest.id.class == *class);
+        let timeline = Timeline::new(both, lineage);
+        let is_held = |needed: &&Manifest| {
+            other.iter().any(|manifest| manifest.id.class == *class && manifest.key() == needed.key())
+        };
+        let mut starts = timeline.starts(Position(u64::MAX)).snapshots;
+        starts.retain(|manifest| manifest.id.position >= first);
+        timeline.undecided().iter().all(is_held) && (starts.is_empty() || starts.iter().any(is_held))
+    })
 }
 
 /// Whether over half of the entries that a snapshot keeps for unsent events are no longer needed. Renewing it sooner would
@@ -379,7 +396,26 @@ fn keeps_sent_events(manifest: &Manifest, unsent_from: Option<Position>) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::snapshot::manifest::tests::manifest;
+    use crate::snapshot::manifest::tests::{lineage, manifest};
+    use crate::snapshot::timeline::tests::Class;
+
+    #[test]
+    fn no_older_snapshot_stands_in_for_a_resyncs_and_an_aborted_one_for_none() {
+        // For each of the class's snapshots, whether a member that lacks the later ones can replace one with all.
+        let verdicts = |class: Class, first| -> Vec<bool> {
+            let local: Vec<_> = class.snapshots.iter().collect();
+            (0..local.len())
+                .map(|last| can_replace(&class.snapshots[..=last], &local, Position(first), &lineage()))
+                .collect()
+        };
+        for stores_origin in [false, true] {
+            let open = || Class::default().snapshot(10).resync(20, stores_origin);
+            assert_eq!(verdicts(open(), 10), [false, true]);
+            assert_eq!(verdicts(open().activate().snapshot(30), 10), [false, true, true]);
+            assert_eq!(verdicts(open().abort().snapshot(30), 10), [true, true, true]);
+            assert_eq!(verdicts(open().abort().snapshot(30), 15), [false, false, true]);
+        }
+    }
 
     #[test]
     fn a_full_disk_renews_a_snapshot_once_half_of_its_backlog_is_sent() {

@@ -1,38 +1,32 @@
 //! Chooses what an export starts from: a snapshot of each class, or the log's start.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
 
 use decree_wire::control::Control;
 use decree_wire::delivery::format_time;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
-use decree_wire::settings::Settings;
-use tokio::time::timeout;
+use decree_wire::settings::{ClassSettings, Settings};
 
-use super::reader::ExportReader;
-use super::request::{Point, Request, is_within};
+use super::candidates::{Candidates, Chosen, read_values};
+use super::log_start::{self, LogStart};
+use super::reader::{EntryReader, is_readable};
+use super::request::{Request, is_within};
 use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::Trailer;
-use crate::log::follower::Follower;
-use crate::log::{self, Log, StoredEntry};
 use crate::protocol::subscriptions::ledger::Ledger;
-use crate::replica::Values;
 use crate::snapshot::catalog::Catalog;
-use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::manifest::{Lineage, Manifest};
-use crate::snapshot::part::PartReader;
-use crate::snapshot::store::fetch_or_mark;
-
-const READ_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for finding the first settings, which are among a log's first entries.
-const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::snapshot::store::Store;
 
 #[derive(Debug)]
 pub(super) struct Base {
     /// One for each class, or none.
     pub(super) snapshots: Vec<Manifest>,
+    /// Has their files, if the source's store lacks some.
+    pub(super) store: Option<Arc<dyn Store>>,
     /// The settings at the start.
     pub(super) settings: Settings,
     pub(super) subscriptions: Ledger,
@@ -47,191 +41,216 @@ impl Base {
         lineage: &Lineage,
         head: Position,
     ) -> Result<Self, Error> {
-        let trusted = trusted_snapshots(source, lineage, head, request.until).await?;
-        let Request { until, since, .. } = *request;
-        if let Some(base) = Self::of_snapshots(source, trusted.iter().rev(), [until, since]).await? {
-            return Ok(base);
-        }
-        if is_readable(&*source.log, Position(0)).await? {
-            return Self::of_log_start(&*source.log, until).await;
-        }
-        if since.is_some()
-            && let Some(base) = Self::of_snapshots(source, trusted.iter(), [until, None]).await?
+        let catalog = load_catalog(source, lineage, head).await?;
+        let choice = Choice::of_newest(source, request, &catalog, head).await?;
+        if let Some(base) = choice.complete()
+            && !choice.may_lack_added_class().await?
         {
             return Ok(base);
         }
-        let earliest = Self::of_snapshots(source, trusted.iter(), [None, None]).await?;
-        let earliest = earliest.and_then(|base| {
-            base.snapshots.iter().map(|manifest| (manifest.needed_until(), manifest.time)).max()
+        if is_readable(&*source.log, Position(0)).await? {
+            choice.fill_from_log_start().await
+        } else {
+            choice.fill_from_oldest().await
+        }
+    }
+
+    fn of_log_start(start: LogStart) -> Self {
+        Self {
+            snapshots: Vec::new(),
+            store: None,
+            settings: start.settings,
+            subscriptions: Ledger::default(),
+            start: Trailer::default(),
+        }
+    }
+}
+
+/// The snapshots that are chosen so far.
+struct Choice<'a> {
+    source: &'a Source,
+    request: &'a Request,
+    catalog: &'a Catalog,
+    head: Position,
+    /// For each class that has any snapshot.
+    candidates: BTreeMap<&'a str, Candidates<'a>>,
+    chosen: BTreeMap<String, Chosen>,
+}
+
+impl<'a> Choice<'a> {
+    async fn of_newest(
+        source: &'a Source,
+        request: &'a Request,
+        catalog: &'a Catalog,
+        head: Position,
+    ) -> Result<Self, Error> {
+        let mut choice =
+            Self { source, request, catalog, head, candidates: BTreeMap::new(), chosen: BTreeMap::new() };
+        for manifest in &catalog.snapshots {
+            let class = manifest.id.class.as_str();
+            if !choice.candidates.contains_key(class) {
+                let candidates = Candidates::find(source, catalog, class, request.until, head).await?;
+                choice.add(candidates.newest(request.since).await?);
+                choice.candidates.insert(class, candidates);
+            }
+        }
+        Ok(choice)
+    }
+
+    fn add(&mut self, snapshots: impl IntoIterator<Item = Chosen>) {
+        for chosen in snapshots {
+            self.chosen.entry(chosen.manifest.id.class.clone()).or_insert(chosen);
+        }
+    }
+
+    /// Returns `None` unless every class at the earliest chosen snapshot has one.
+    fn complete(&self) -> Option<Base> {
+        let Chosen { manifest, values } =
+            self.chosen.values().min_by_key(|chosen| chosen.manifest.id.position)?;
+        values.settings.classes.keys().all(|class| self.chosen.contains_key(class)).then(|| Base {
+            snapshots: self.chosen.values().map(|chosen| chosen.manifest.clone()).collect(),
+            store: None,
+            settings: values.settings.clone(),
+            subscriptions: values.subscriptions.clone(),
+            start: Trailer {
+                last: manifest.id.position,
+                time: values.log_time,
+                read_only: values.settings.is_read_only(),
+                ..Trailer::default()
+            },
+        })
+    }
+
+    /// Whether a class that was added after the chosen snapshots may need the log's start.
+    async fn may_lack_added_class(&self) -> Result<bool, Error> {
+        // A shared first start stands for the log's start, which serves every class.
+        if self.chosen.values().any(|chosen| chosen.manifest.is_shared_start()) {
+            return Ok(true);
+        }
+        let classes = self.newest_classes().await?;
+        Ok(classes
+            .iter()
+            .any(|(name, class)| !class.extensions.starts_now && !self.chosen.contains_key(name)))
+    }
+
+    /// The classes at the engine's newest snapshot.
+    async fn newest_classes(&self) -> Result<BTreeMap<String, ClassSettings>, Error> {
+        let Some(newest) = self.catalog.snapshots.last() else { return Ok(BTreeMap::new()) };
+        let values = read_values(self.source, newest).await?;
+        Ok(values.map(|values| values.settings.classes).unwrap_or_default())
+    }
+
+    async fn oldest(&self, class: &str) -> Result<Option<Chosen>, Error> {
+        match self.candidates.get(class) {
+            Some(candidates) => candidates.oldest().await,
+            None => Ok(None),
+        }
+    }
+
+    /// Starts the remaining classes where they began. If that skips an origin which a restore needs, the selection
+    /// refuses the export.
+    async fn fill_from_log_start(mut self) -> Result<Base, Error> {
+        let start = LogStart::read(&*self.source.log, self.request.until).await?;
+        for (class, settings) in &start.settings.classes {
+            if settings.extensions.awaits_origin && self.request.since.is_some() {
+                self.add(self.oldest(class).await?);
+            }
+        }
+        let needs_snapshots = self.candidates.iter().any(|(class, candidates)| {
+            self.chosen.get(*class).is_some_and(|chosen| candidates.is_irreplaceable(&chosen.manifest))
         });
-        Err(Error::Refused(match earliest {
+        if !needs_snapshots {
+            return Ok(Base::of_log_start(start));
+        }
+        let lineage = &self.catalog.lineage;
+        let mut empty = Vec::new();
+        for (class, settings) in self.all_classes(&start).await? {
+            let starts_now = settings.extensions.starts_now;
+            if starts_now {
+                self.add(self.oldest(&class).await?.filter(|oldest| oldest.manifest.is_start()));
+            }
+            if !self.chosen.contains_key(&class) {
+                let values = start.values(self.source, lineage, &class, starts_now).await?;
+                if is_within(self.request.until, values.position(), values.log_time) {
+                    empty.push((class, values));
+                }
+            }
+        }
+        let mut store = None;
+        if !empty.is_empty() {
+            let (snapshots, overlay) = log_start::store_empty(self.source, lineage, empty).await?;
+            self.add(snapshots);
+            store = Some(overlay);
+        }
+        let base = self.complete();
+        let base = base.ok_or_else(|| Error::Refused("not every class has a usable snapshot".into()))?;
+        Ok(Base { store, ..base })
+    }
+
+    /// The classes at the log's start, at the chosen snapshots, and from the newest snapshot on. Finding only those at the
+    /// export's end could mean reading the whole log twice.
+    async fn all_classes(&self, start: &LogStart) -> Result<BTreeMap<String, ClassSettings>, Error> {
+        let mut classes = start.settings.classes.clone();
+        for chosen in self.chosen.values() {
+            classes.extend(chosen.values.settings.classes.clone());
+        }
+        let Some(newest) = self.catalog.snapshots.last() else { return Ok(classes) };
+        classes.extend(self.newest_classes().await?);
+        let mut reader = EntryReader::open(&self.source.log, newest.id.position).await?;
+        while let Some(entry) = reader.next_before(self.head).await?
+            && is_within(self.request.until, entry.position, entry.log_time)
+        {
+            if let Body::Control(Control::Settings(settings)) = entry.body {
+                classes.extend(settings.classes);
+            }
+        }
+        Ok(classes)
+    }
+
+    /// On a trimmed log, a backtest reaches back as far as it can, and a restore is refused.
+    async fn fill_from_oldest(mut self) -> Result<Base, Error> {
+        if self.request.since.is_some() {
+            for class in self.candidates.keys().copied().collect::<Vec<_>>() {
+                self.add(self.oldest(class).await?);
+            }
+        }
+        match self.complete() {
+            Some(base) => Ok(base),
+            None => Err(Error::Refused(self.why_trimmed().await?)),
+        }
+    }
+
+    async fn why_trimmed(mut self) -> Result<String, Error> {
+        self.chosen.clear();
+        for candidates in std::mem::take(&mut self.candidates).into_values() {
+            if let Some(manifest) = candidates.earliest().await?
+                && let Some(values) = read_values(self.source, manifest).await?
+            {
+                self.add([Chosen { manifest: manifest.clone(), values }]);
+            }
+        }
+        let snapshots = self.complete().map(|base| base.snapshots).unwrap_or_default();
+        Ok(match snapshots.iter().map(|manifest| (manifest.needed_until(), manifest.time)).max() {
             Some((position, time)) => format!(
                 "the history was trimmed, and the earliest point that can be exported is position {position} at {}; \
                  set spec.snapshots.retain to keep more",
                 format_time(time)
             ),
-            None => "the log was trimmed, and not every class has a usable snapshot".into(),
-        }))
-    }
-
-    /// Takes each class's first candidate that lies within the `limits` and that the log continues.
-    async fn of_snapshots<'a>(
-        source: &Source,
-        candidates: impl Iterator<Item = &'a Manifest>,
-        limits @ [until, _]: [Option<Point>; 2],
-    ) -> Result<Option<Self>, Error> {
-        let mut chosen = BTreeMap::new();
-        for manifest in candidates {
-            let class = &manifest.id.class;
-            let position = manifest.id.position;
-            let fits = |time| limits.into_iter().all(|limit| is_within(limit, position, time));
-            // The manifest's time is from the agent's clock, which may be behind the log's. A handover's snapshot
-            // is stored after the commands that wait for it are logged, so only its log time counts.
-            if !chosen.contains_key(class)
-                && fits(if manifest.revisions.is_some() { i64::MIN } else { manifest.time })
-                && let Some(values) =
-                    read_values(source, manifest).await?.filter(|values| fits(values.log_time))
-                && is_readable(&*source.log, manifest.first_read()).await?
-                && includes_events(source, manifest, until).await?
-            {
-                chosen.insert(class, (manifest, values));
+            None => {
+                "the log was trimmed, and not every class has a usable snapshot; run decree snapshot".into()
             }
-        }
-        let Some((first, values)) = chosen.values().min_by_key(|(manifest, _)| manifest.id.position) else {
-            return Ok(None);
-        };
-        let Values { log_time, settings, subscriptions, .. } = values;
-        Ok(settings.classes.keys().all(|class| chosen.contains_key(class)).then(|| Self {
-            snapshots: chosen.values().map(|(manifest, _)| (*manifest).clone()).collect(),
-            settings: settings.clone(),
-            subscriptions: subscriptions.clone(),
-            start: Trailer {
-                last: first.id.position,
-                time: *log_time,
-                read_only: settings.is_read_only(),
-                ..Trailer::default()
-            },
-        }))
-    }
-
-    async fn of_log_start(log: &dyn Log, until: Option<Point>) -> Result<Self, Error> {
-        let find = async {
-            let mut follower = Follower::new(Position(0));
-            loop {
-                for stored in follower.next(log, READ_TIMEOUT).await?.entries {
-                    if let Body::Control(Control::Settings(settings)) = stored.entry.body {
-                        return Ok::<_, Error>((stored.entry.position, stored.entry.log_time, settings));
-                    }
-                }
-            }
-        };
-        let found = timeout(SETTINGS_TIMEOUT, find).await;
-        let (position, time, settings) =
-            found.map_err(|_| Error::Unavailable("the log has no settings entry yet".into()))??;
-        if !is_within(until, position, time) {
-            return Err(Error::Refused(format!(
-                "the history begins only at position {position}, at {}",
-                format_time(time)
-            )));
-        }
-        Ok(Self {
-            snapshots: Vec::new(),
-            settings,
-            subscriptions: Ledger::default(),
-            start: Trailer::default(),
         })
     }
 }
 
-/// The snapshots before `head` that may replace the log, oldest first. A revision's origin takes the place of the snapshot
-/// that it was made from, if that revision became active by `until`.
-async fn trusted_snapshots(
-    source: &Source,
-    lineage: &Lineage,
-    head: Position,
-    until: Option<Point>,
-) -> Result<Vec<Manifest>, Error> {
-    let Some((store, _)) = &source.snapshots else { return Ok(Vec::new()) };
-    let mut catalog = Catalog::load(&**store, lineage.clone()).await?;
+/// The snapshots that need no entry from `head` on.
+async fn load_catalog(source: &Source, lineage: &Lineage, head: Position) -> Result<Catalog, Error> {
+    let mut catalog = match &source.snapshots {
+        Some((store, _)) => Catalog::load(&**store, lineage.clone()).await?,
+        None => Catalog::new(lineage.clone(), Default::default()),
+    };
     catalog.skips.clone_from(&source.skips);
     catalog.unaffected.clone_from(&source.unaffected);
-    let mut trusted: Vec<Manifest> = Vec::new();
-    for manifest in &catalog.snapshots {
-        if manifest.needed_until() >= head || !catalog.is_sound(manifest) {
-            continue;
-        }
-        if manifest.id.origin_of.is_some() {
-            if !was_activated(source, manifest, head, until).await? {
-                continue;
-            }
-            trusted.retain(|earlier| {
-                (&earlier.id.class, earlier.id.position) != (&manifest.id.class, manifest.id.position)
-            });
-        }
-        trusted.push(manifest.clone());
-    }
-    Ok(trusted)
-}
-
-/// Whether the handover of an origin completed before `head` and by `until`.
-async fn was_activated(
-    source: &Source,
-    origin: &Manifest,
-    head: Position,
-    until: Option<Point>,
-) -> Result<bool, Error> {
-    let Some(mut revisions) = origin.revisions.as_ref().map(|stored| stored.revisions.clone()) else {
-        return Ok(false);
-    };
-    if !is_readable(&*source.log, revisions.changed).await? {
-        return Ok(false);
-    }
-    let mut reader = ExportReader::open(&source.log, revisions.changed.next()).await?;
-    while reader.position() < head {
-        for StoredEntry { entry, .. } in reader.read(head).await? {
-            if entry.position >= head || !is_within(until, entry.position, entry.log_time) {
-                return Ok(false);
-            }
-            revisions.observe(&entry, &origin.id.class);
-            if revisions.open.as_ref().map(|open| open.begin) != origin.id.origin_of {
-                return Ok(revisions.began == origin.id.origin_of);
-            }
-        }
-    }
-    Ok(false)
-}
-
-/// Returns `None` if the snapshot is damaged or was just pruned.
-async fn read_values(source: &Source, manifest: &Manifest) -> Result<Option<Values>, Error> {
-    let Some((store, area)) = &source.snapshots else { return Ok(None) };
-    let staging = area.create()?;
-    match fetch_or_mark(&**store, &manifest.values, &staging).await {
-        Ok(()) => Ok(Some(Values::read(PartReader::open(&staging, &manifest.values)?)?)),
-        Err(SnapshotError::Missing(_) | SnapshotError::Damaged(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Whether an export up to `until` has the events of a snapshot's commands. Otherwise a restore must replay those commands.
-async fn includes_events(source: &Source, manifest: &Manifest, until: Option<Point>) -> Result<bool, Error> {
-    let last = manifest.needed_until();
-    if until.is_none() || last == manifest.id.position {
-        return Ok(true);
-    }
-    let mut reader = ExportReader::open(&source.log, last).await?;
-    while reader.position() <= last {
-        if let Some(stored) = reader.read(last.next()).await?.first() {
-            return Ok(is_within(until, last, stored.entry.log_time));
-        }
-    }
-    Ok(false)
-}
-
-/// Only a read reveals whether a position was trimmed.
-async fn is_readable(log: &dyn Log, from: Position) -> Result<bool, Error> {
-    match async { log.read(from).await?.next(READ_TIMEOUT).await }.await {
-        Ok(_) => Ok(true),
-        Err(log::Error::Trimmed { .. }) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    catalog.snapshots.retain(|manifest| manifest.needed_until() < head);
+    Ok(catalog)
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
@@ -11,6 +12,7 @@ use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the log may return nothing, although the entries are known to exist.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,6 +46,36 @@ impl ExportReader {
             return Err(Error::Unavailable(format!("the log returned nothing for {STALL_TIMEOUT:?}")));
         }
         Ok(batch.entries)
+    }
+}
+
+/// Reads one entry at a time.
+#[derive(Debug)]
+pub(super) struct EntryReader {
+    reader: ExportReader,
+    batch: std::vec::IntoIter<StoredEntry>,
+}
+
+impl EntryReader {
+    pub(super) async fn open(log: &Arc<dyn Log>, from: Position) -> Result<Self, Error> {
+        Ok(Self { reader: ExportReader::open(log, from).await?, batch: Vec::new().into_iter() })
+    }
+
+    /// The next entry, or `None` at `end`, which the log is known to reach.
+    pub(super) async fn next_before(&mut self, end: Position) -> Result<Option<Entry>, Error> {
+        while self.batch.as_slice().is_empty() && self.reader.position() < end {
+            self.batch = self.reader.read(end).await?.into_iter();
+        }
+        Ok(self.batch.next().map(|stored| stored.entry).filter(|entry| entry.position < end))
+    }
+}
+
+/// Only a read reveals whether a position was trimmed.
+pub(super) async fn is_readable(log: &dyn Log, from: Position) -> Result<bool, Error> {
+    match async { log.read(from).await?.next(PROBE_TIMEOUT).await }.await {
+        Ok(_) => Ok(true),
+        Err(log::Error::Trimmed { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -15,17 +15,19 @@ use decree_wire::position::Position;
 use decree_wire::settings::{CLASSES_LEVEL, Settings};
 use tokio::time::Instant;
 
+use super::late_events;
 use super::open_calls::{Calls, OpenCalls};
 use super::reader::ExportReader;
 use super::request::{Point, is_within};
 use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::{Header, Trailer};
-use crate::backup::format::revisions::RevisionTracker;
+use crate::backup::format::revisions::{Crossing, RevisionTracker};
 use crate::log::{NewEntry, StoredEntry};
 use crate::protocol::note::{CallNote, Content, Note};
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::audience::may_receive;
+use crate::snapshot::manifest::Manifest;
 
 /// How long to wait at the log's end for the record of the last commands' statuses.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,6 +40,7 @@ pub(super) struct Selection {
     ready: VecDeque<StoredEntry>,
     open_calls: OpenCalls,
     revisions: RevisionTracker,
+    snapshots: Vec<Manifest>,
     /// The classes in the last selected settings.
     classes: Vec<String>,
     settings: Settings,
@@ -82,6 +85,7 @@ impl Selection {
             is_live: source.is_live(),
             open_calls: OpenCalls::new(source, header),
             revisions: RevisionTracker::at_start(header),
+            snapshots: header.snapshots().to_vec(),
             classes: Vec::new(),
             settings: settings.clone(),
             subscriptions,
@@ -103,20 +107,26 @@ impl Selection {
 
     pub(super) fn trailer(&self) -> Trailer {
         let omitted = self.subscriptions.refused_entries().filter(|entry| self.omitted.contains(entry));
-        Trailer { omitted_refusals: NonZeroUsize::new(omitted.count()), ..self.trailer }
+        Trailer { last: self.last(), omitted_refusals: NonZeroUsize::new(omitted.count()), ..self.trailer }
     }
 
-    /// Fails if a class starts before the snapshot of its last handover. Call this after the last entry.
+    /// The chosen point, or the last of the [late events](late_events) after it.
+    fn last(&self) -> Position {
+        self.trailer.last.max(self.earliest_end.unwrap_or_default())
+    }
+
+    /// Fails if a class lacks the origin of its state at the export's end. Call this after the last entry.
     pub(super) fn check_restorable(&self) -> Result<(), Error> {
-        let mut classes = self.revisions.up_to(self.trailer.last, &self.classes).into_iter();
-        match classes.find_map(|(class, revisions)| Some((class, revisions.crossed_handover?))) {
-            None => Ok(()),
-            Some((class, handover)) => Err(Error::Refused(format!(
-                "class {class} changed its revision after position {handover}, and a restore needs its snapshot from \
-                 there and one of every other class; run decree snapshot and export the log's end, or pass --until \
-                 {handover}, or pass --since earliest for a backtest"
-            ))),
+        for class in &self.classes {
+            if let Some(Crossing { position, change }) = self.revisions.missing_origin(class, self.last()) {
+                return Err(Error::Refused(format!(
+                    "a restore of class {class} needs the snapshot of its {change} at position {position}, which is gone \
+                     or was completed during the export; run decree snapshot and export the log's end, or pass --until \
+                     {position}, or pass --since earliest for a backtest"
+                )));
+            }
         }
+        Ok(())
     }
 
     /// The next entry of the export. After the last one, it keeps returning `None`.
@@ -147,7 +157,7 @@ impl Selection {
                     self.add_command(position, log_time, receiver, &filtering).await?;
                 }
             }
-            if self.is_past_end && self.is_recorded() {
+            if self.is_past_end && self.is_recorded() && !self.revisions.is_undecided(self.trailer.last) {
                 self.recorded_at.get_or_insert(log_time);
             }
             if position >= self.margin.end
@@ -217,6 +227,12 @@ impl Selection {
     }
 
     fn select(&mut self, mut stored: StoredEntry) -> Option<StoredEntry> {
+        let is_needed = |snapshot| late_events::is_needed(&stored.entry, snapshot, &self.subscriptions);
+        if self.is_past_end && self.snapshots.iter().any(is_needed) {
+            let change = self.subscriptions.observe(&stored.entry);
+            self.trailer.commands += u64::from(change.is_some_and(|change| change.delivery.is_some()));
+            return Some(stored);
+        }
         let changes_revisions = self.revisions.observe(&stored.entry);
         let Entry { position, log_time, body } = &mut stored.entry;
         let note = Note::of_any_class(body);

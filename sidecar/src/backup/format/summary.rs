@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::classes::Classes;
 use super::header::{Content, Header, Trailer};
-use super::revisions::{ClassRevisions, RevisionTracker};
+use super::revisions::{ClassRevisions, Crossing, RevisionTracker};
 use crate::backup::error::Error;
 use crate::snapshot::manifest::AppState;
 
@@ -69,6 +69,9 @@ pub struct SnapshotSummary {
     pub position: Position,
     /// `http`, `volume` or `commands`.
     pub source: String,
+    /// Whether it is the state in which the class began, so that no export reaches further back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub initial: bool,
 }
 
 impl Summary {
@@ -83,17 +86,19 @@ impl Summary {
     /// Checks that an engine with these classes would not replay one revision's commands through another.
     ///
     /// # Errors
-    /// Fails if the export crosses a handover of one of them, unless a replay up to there is `accepted`.
+    /// Fails if the export crosses a handover or a resync of one of them, unless a replay up to there is `accepted`.
     pub fn check_revisions(&self, classes: &[String], accepted: Option<Position>) -> Result<(), Error> {
         let is_renamed = self.final_classes().renamed(classes).is_some();
         for (class, revisions) in
             self.revisions.iter().filter(|(class, _)| is_renamed || classes.contains(class))
         {
-            if let Some(handover) = revisions.crossed_handover.filter(|handover| Some(*handover) > accepted) {
+            if let Some(Crossing { position, change }) = revisions.last_crossing()
+                && Some(position) > accepted
+            {
                 let last = self.last;
                 return Err(Error::Refused(format!(
-                    "the export crosses a handover of class {class} at position {handover}, so one revision would \
-                     replay another's commands; export again without --since, or accept the replay with the \
+                    "the export crosses a {change} of class {class} at position {position}, so a replay could \
+                     change earlier decisions; export again without --since, or accept the replay with the \
                      annotation decree.dev/accept-replay={last} (locally: --accept-replay {last})"
                 )));
             }
@@ -118,7 +123,7 @@ impl Summary {
                 AppState::Volume { .. } => "volume",
                 AppState::Commands { .. } => "commands",
             };
-            SnapshotSummary { class: class.cloned(), position, source: source.into() }
+            SnapshotSummary { class: class.cloned(), position, source: source.into(), initial: false }
         };
         let snapshots = match &header.content {
             Content::Seed { class, state } => {
@@ -127,7 +132,10 @@ impl Summary {
             Content::History(history) => history
                 .snapshots
                 .iter()
-                .map(|manifest| describe(Some(&manifest.id.class), manifest.id.position, &manifest.state))
+                .map(|manifest| SnapshotSummary {
+                    initial: manifest.is_start() || manifest.is_shared_start(),
+                    ..describe(Some(&manifest.id.class), manifest.id.position, &manifest.state)
+                })
                 .collect(),
         };
         let history = header.history();

@@ -44,6 +44,11 @@ impl Adapter {
         self.renamed.as_ref().filter(|(old, _)| old == class).map_or(class, |(_, new)| new).to_owned()
     }
 
+    /// Whether the new engine has the export's class `class`, and not another one under that name.
+    pub(super) fn keeps(&self, class: &str) -> bool {
+        self.renamed.as_ref().map_or_else(|| self.own.classes.contains_key(class), |(old, _)| old == class)
+    }
+
     pub(super) fn settings(&self, settings: &mut Settings) {
         settings.engine = self.own.engine.clone();
         settings.cluster = self.own.cluster.clone();

@@ -76,7 +76,7 @@ fn adapt_all(
     let mut manifests = Vec::new();
     for original in header.snapshots() {
         let id = id(adapter.class(&original.id.class), original.id.position);
-        if adapter.own.classes.contains_key(&id.class) {
+        if adapter.keeps(&original.id.class) {
             let mut values = Values::read(PartReader::open(staging, &original.values)?)?;
             adapter.settings(&mut values.settings);
             values.subscriptions.rename_classes(|class| adapter.class(class));

@@ -22,6 +22,7 @@ use crate::backup::format::verify::verify;
 use crate::backup::import::{self, Import, Target};
 use crate::log::memory::MemoryLog;
 use crate::log::{Log, NewEntry, StoredEntry};
+use crate::protocol::note::{Content, HandoverNote, Note};
 use crate::protocol::revisions::{Format, Revisions, StoredRevisions};
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::Values;
@@ -40,7 +41,7 @@ pub(crate) struct Engine {
     pub(crate) settings: Settings,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) snapshots: Snapshots,
-    revisions: Revisions,
+    pub(super) revisions: Revisions,
     area: StagingArea,
     _folder: TempDir,
 }
@@ -102,6 +103,11 @@ impl Engine {
         self.append(&entry).await;
     }
 
+    pub(super) async fn note(&mut self, step: HandoverNote) -> Position {
+        let note = Note { agent: "pod".into(), class: self.class.into(), content: Content::Handover(step) };
+        self.append(&note.entry()).await
+    }
+
     pub(super) async fn command(&mut self) {
         self.append(&NewEntry::Command(Command::default())).await;
     }
@@ -122,7 +128,7 @@ impl Engine {
         let last = Place { log: log.clone(), position: Position(self.log.head().await.unwrap().0 - 1) };
         let events = LoggedEvents {
             unsent_from: content.subscriptions.unsent_from(),
-            appended_by: (!content.subscriptions.is_empty()).then_some(last),
+            appended_by: (origin_of.is_some() || !content.subscriptions.is_empty()).then_some(last),
         };
         let mut values = PartWriter::create(&staging, id.part_name("values")).unwrap();
         serde_json::to_writer(&mut values, &content).unwrap();

@@ -4,9 +4,8 @@ use decree_wire::position::Position;
 
 use super::engine::{BEFORE_STORED, Engine, at};
 use crate::backup::export::request::Point;
-use crate::backup::format::frame::FrameReader;
-use crate::backup::format::verify::{read_header, verify};
-use crate::protocol::note::{self, Content, HandoverNote, Note};
+use crate::backup::format::verify::verify;
+use crate::protocol::note::{self, HandoverNote};
 
 impl Engine {
     /// Revision `v1` is active from position 1. Commands are at 2, 3 and 5, and a handover to `v2` begins at 4.
@@ -32,11 +31,6 @@ impl Engine {
         engine.note(HandoverNote::Saved { begin }).await;
         engine.note(HandoverNote::Activate { begin, origin: Some(position), address: None }).await;
         (engine, name)
-    }
-
-    async fn note(&mut self, step: HandoverNote) -> Position {
-        let note = Note { agent: "pod".into(), class: self.class.into(), content: Content::Handover(step) };
-        self.append(&note.entry()).await
     }
 
     /// An export's revisions as `RANGES, then ACTIVE`, and the handover that it crosses.
@@ -97,7 +91,7 @@ async fn a_restore_never_falls_back_across_a_handover_even_after_they_are_turned
     engine.set_handover(false).await;
     for until in [at(5), None] {
         let error = engine.export(None, until).await.unwrap_err().to_string();
-        assert!(error.contains("changed its revision after position 4"), "{error}");
+        assert!(error.contains("the snapshot of its handover at position 4"), "{error}");
     }
     assert_eq!(engine.exported(None, at(4)).await, "v1 3-4, then v1");
     assert_eq!(engine.exported(at(2), None).await, "v1 3-4, v2 5-8, crosses 4");
@@ -135,25 +129,4 @@ async fn the_entry_at_a_handover_keeps_its_fingerprint_beside_an_earlier_snapsho
     let mut new = Engine::new("a").await;
     new.import(&old.export(None, at(4)).await.unwrap(), None).await.unwrap();
     assert_eq!(new.read(Position(4)).await.mark, old.read(Position(4)).await.mark);
-}
-
-#[tokio::test]
-async fn an_export_has_a_revisions_origin_only_if_its_handover_completed_in_time() {
-    let begin = Position(4);
-    let activate = HandoverNote::Activate { begin, origin: Some(begin), address: None };
-    let abort = HandoverNote::Abort { begin, why: String::new() };
-    for (end, until, expected) in
-        [(&activate, None, Some(begin)), (&activate, at(7), None), (&abort, None, None)]
-    {
-        let mut engine = Engine::handing_over(1).await;
-        engine.note(HandoverNote::Stopped { begin, position: begin, vote: String::new() }).await;
-        engine.snapshot(begin).await;
-        engine.note(HandoverNote::Saved { begin }).await;
-        engine.store_snapshot(begin, Some(begin)).await;
-        engine.note(end.clone()).await;
-        let file = engine.export(None, until).await.unwrap();
-        let header = read_header(&mut FrameReader::open(&file[..]).unwrap()).unwrap().0;
-        let origins: Vec<_> = header.snapshots().iter().map(|manifest| manifest.id.origin_of).collect();
-        assert_eq!(origins, [expected], "{end:?} until {until:?}");
-    }
 }

@@ -6,9 +6,10 @@
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
+use decree_wire::settings::Settings;
 
 use crate::log::follower::Follower;
-use crate::log::{self, Log};
+use crate::log::{self, Log, StoredEntry};
 use crate::protocol::revisions::StoredRevisions;
 use crate::replica::core::decision::{ActiveSettings, Decider, LogState, Role};
 use crate::replica::core::totals::AppliedTotals;
@@ -17,7 +18,7 @@ use crate::replica::schema::{Chain, LastEntry, Retained};
 use crate::replica::values::Values;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error as SnapshotError;
-use crate::snapshot::manifest::{LoggedEvents, SnapshotId};
+use crate::snapshot::manifest::{Lineage, LoggedEvents, Manifest, SnapshotId};
 
 #[cfg(test)]
 mod tests;
@@ -47,14 +48,39 @@ pub(crate) async fn store(log: &dyn Log, snapshots: &Snapshots, role: &Role) -> 
         }
     }
     let Some(values) = derive(log, role, base).await? else { return Ok(()) };
-    let position = values.last.position;
-    let id = SnapshotId::new(role.class.clone(), role.lineage.epoch_of(position).clone(), position);
-    let content = serde_json::to_vec(&values).map_err(SnapshotError::failed)?;
+    store_values(snapshots, &role.class, &role.lineage, &values).await?;
+    Ok(())
+}
+
+/// Stores the empty snapshot of a class that begins with `values`.
+pub(crate) async fn store_values(
+    snapshots: &Snapshots,
+    class: &str,
+    lineage: &Lineage,
+    values: &Values,
+) -> Result<Manifest, SnapshotError> {
+    let position = values.position();
+    let id = SnapshotId::new(class.to_owned(), lineage.epoch_of(position).clone(), position);
+    let content = serde_json::to_vec(values).map_err(SnapshotError::failed)?;
     let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), appended_by: None };
-    // An agent that starts from the snapshot never reads the entry that has enabled handovers.
-    let hands_over = values.settings.classes.get(&role.class).is_some_and(|class| class.extensions.handover);
-    let revisions = hands_over.then(|| Box::new(StoredRevisions::enabled_at(id.log.clone(), position)));
-    Ok(snapshots.store_start(id, values.log_time, events, revisions, content).await?)
+    // Whoever starts from the snapshot never reads the entry that has enabled handovers or a shared first start.
+    let extensions = values.settings.classes.get(class).map(|class| &class.extensions);
+    let revisions = extensions.filter(|class| class.handover || class.awaits_origin).map(|class| {
+        let mut stored = StoredRevisions::enabled_at(id.log.clone(), position);
+        stored.revisions.is_enabled = class.handover;
+        stored.revisions.awaited_origin = class.awaits_origin.then_some(position);
+        stored.format = stored.revisions.format();
+        Box::new(stored)
+    });
+    snapshots.store_start(id, values.log_time, events, revisions, content).await
+}
+
+/// The values of a class that applies the whole log, after the entry `first` with the log's first `settings`.
+pub(crate) fn at_first_settings(first: StoredEntry, settings: Settings, role: Role) -> Values {
+    let state = LogState::initial(ActiveSettings::new(settings, &role.class));
+    let mut decider = Decider::new(role, state);
+    let last = decider.decide_without_deduplication(first).last();
+    empty_at(last, decider.state())
 }
 
 /// Reads from `base`, or else the log's start, until the settings have the role's class. Returns `None` if that class

@@ -95,8 +95,15 @@ pub(crate) struct Snapshots {
     /// The position of the snapshot that the application was restored from.
     pub(crate) restored: Option<u64>,
     pub(crate) failed: u64,
-    /// The earliest log time that can be exported, in milliseconds. `None` while the log has its start.
-    pub(crate) restorable_from: Option<i64>,
+    /// The earliest log time that can be exported, in milliseconds. `Some(None)` stands for the log's start, and `None`
+    /// for an unknown time.
+    #[serde(deserialize_with = "present")]
+    pub(crate) restorable_from: Option<Option<i64>>,
+}
+
+/// Tells null from an absent field.
+fn present<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Option<i64>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 impl Status {

@@ -224,13 +224,16 @@ impl Text {
         }
     }
 
-    fn replayed(&mut self, Replayed { class, response }: &Replayed, story: &Story) {
+    fn replayed(&mut self, Replayed { class, response, caveat }: &Replayed, story: &Story) {
         self.heading(&format!("Replay of class {class}"));
         let Some(response) = response else {
             self.line(1, "The program did not receive the command.");
             return;
         };
         self.response("Response of the program", response);
+        if let Some(caveat) = caveat {
+            self.line(1, caveat);
+        }
         let recorded =
             story.classes.iter().find(|outcome| outcome.class == *class).and_then(|outcome| outcome.status);
         if let Some(status) = recorded.filter(|status| *status != response.status) {

@@ -27,9 +27,11 @@ pub(super) async fn compare(
     let class = &subjects.first().context("no program runs")?.launch.class;
     let mut previous = export.snapshot(class).map(|snapshot| snapshot.position);
     let reference = if subjects.len() > 1 { Reference::Baseline } else { Reference::Recorded };
-    // The snapshot of an export that was built from data replaces no commands.
-    let replaced = if export.summary.engine.is_some() { previous } else { None };
+    // The snapshot of an export that was built from data replaces no commands, and neither does a class's start.
+    let is_initial = export.snapshot(class).is_some_and(|snapshot| snapshot.initial);
+    let replaced = if export.summary.engine.is_none() || is_initial { None } else { previous };
     let mut report = Report::new(reference, replaced);
+    report.crossed = export.crossed(class).to_vec();
     if let Some(revisions) = export.summary.revisions.get(export.class(class)) {
         report.set_revisions(&revisions.applied);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use decree_sidecar::backup::RevisionRange;
+use decree_sidecar::backup::{Crossing, RevisionRange, StateChange};
 use decree_wire::document::backtest::{ABORTED_BODY, CommandOutcome};
 use decree_wire::position::Position;
 use serde::Serialize;
@@ -64,6 +64,8 @@ pub(super) struct Report {
     pub(super) counts: Vec<Count>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) revisions: Vec<RevisionCount>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) crossed: Vec<Crossing>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keys: Option<KeyCheck>,
     /// The first difference of each route and kind, with both responses in full.
@@ -269,7 +271,11 @@ impl Report {
         let calls = self.calls.iter().map(|(name, count)| {
             format!("The {name} made {} that had no record.", counted(*count, ["call", "calls"]))
         });
-        calls.chain(caveats.into_iter().flatten()).collect()
+        // Handovers are routine, and the revisions already list them.
+        let crossed = self.crossed.iter().filter(|crossing| {
+            crossing.change != StateChange::Handover || self.crossed.last() == Some(*crossing)
+        });
+        calls.chain(caveats.into_iter().flatten()).chain(crossed.map(crossing_caveat)).collect()
     }
 
     /// The reordering that probably caused the first difference, and what to do.
@@ -353,6 +359,14 @@ impl Finding {
         }
         lines.join("\n") + "\n\n"
     }
+}
+
+/// Says why even unchanged code may respond differently after a crossing.
+pub(super) fn crossing_caveat(Crossing { position, change, .. }: &Crossing) -> String {
+    format!(
+        "The replay does not load the state of the {change} at position {position}, so later responses may differ from \
+         the original ones. decree export --since {position} starts from that state, if it is still kept."
+    )
 }
 
 fn counted(count: u64, [one, several]: [&str; 2]) -> String {

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::isolation::isolate;
 use super::options::Options;
+use super::report::crossing_caveat;
 use super::subject::{Backtest, Subject, Variant};
 use crate::dev::console;
 use crate::dev::import::Export;
@@ -60,6 +61,9 @@ pub(crate) struct Replayed {
     pub(crate) class: String,
     /// `None` if the command was not delivered to the program.
     pub(crate) response: Option<Response>,
+    /// Why even the original code may have responded differently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) caveat: Option<String>,
 }
 
 /// Calls no upstream and sends no event. No child process survives it.
@@ -111,7 +115,9 @@ pub(crate) async fn run(file: &Path, position: Position, flags: &ReplayOptions) 
     };
     let (supervised, response) = tokio::join!(Box::pin(subject.supervise(&local, &stop)), work);
     let response = supervised.and(response).inspect_err(|_| console::print_captured())?;
-    Ok(Replayed { class: export.class(&subject.launch.class).into(), response })
+    let class = &subject.launch.class;
+    let crossing = export.crossed(class).iter().rfind(|crossing| crossing.position < position);
+    Ok(Replayed { class: export.class(class).into(), response, caveat: crossing.map(crossing_caveat) })
 }
 
 async fn wait_for_response(
