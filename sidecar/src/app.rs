@@ -99,7 +99,7 @@ pub struct Delivery<'a> {
 }
 
 /// The application's response to a delivery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Outcome {
     /// HTTP status.
     pub status: u16,
@@ -145,7 +145,7 @@ pub enum BatchResponse {
 }
 
 /// Length and hash of a response body that was too large to store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Omitted {
     /// Length of the body.
     pub bytes: u64,

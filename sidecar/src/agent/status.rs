@@ -15,6 +15,7 @@ use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::view::{MemberProgress, View};
 use crate::features::counters::CrdtStatus;
 use crate::features::events::EventsStatus;
+use crate::features::handover::resync;
 use crate::proposal::MAX_PENDING;
 use crate::replica::{ApplicationHealth, Counts, Progress, Tally};
 use crate::snapshot::status::SnapshotStatus;
@@ -41,6 +42,9 @@ pub struct Status {
     replica: Option<Replica>,
     /// See [`decree_wire::resync::Resync::instance`].
     instance: Option<u32>,
+    /// Why a resync cannot take this state now, as words that follow the pod's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resync_obstacle: Option<String>,
     proposals: Option<Proposals>,
     heartbeats: Heartbeats,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -208,6 +212,7 @@ pub fn status(agent: &Agent) -> Status {
             agent.progress().map(|progress| replica(progress, early))
         },
         instance: engine.as_ref().and_then(|engine| engine.replica.instance_tag()),
+        resync_obstacle: engine.as_ref().and_then(|engine| resync::obstacle(&engine.replica)),
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
             limit: MAX_PENDING,

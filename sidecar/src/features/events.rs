@@ -22,6 +22,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
+pub(crate) mod carried;
 #[cfg(feature = "kafka")]
 mod cursor;
 #[cfg(feature = "kafka")]

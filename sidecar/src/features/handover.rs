@@ -2,7 +2,7 @@
 //!
 //! [`crate::protocol::revisions`] has the protocol, and [`view`] what follows from it for this agent. [`follow`] and
 //! [`respond`] take part in it even while the replica cannot. [`admission`], [`incoming`] and [`outgoing`] do the steps
-//! that involve the application, [`resync`] begins one for the chosen agent, and [`wiring`] connects all this to the rest
+//! that involve the application, [`resync`] prepares one from a chosen agent, and [`wiring`] connects all this to the rest
 //! of the sidecar.
 
 use std::cmp::Reverse;
@@ -29,12 +29,13 @@ mod outgoing;
 mod provider;
 mod respond;
 mod restore;
-mod resync;
+pub(crate) mod resync;
+mod resync_state;
 mod view;
 pub(crate) mod wiring;
 
 use view::Shutdown;
-pub(crate) use view::{Holding, Participant, ResyncRole, View};
+pub(crate) use view::{Holding, Participant, View};
 
 /// How long a roll call waits for further answers after the first.
 const ROLL_CALL_TIME: Duration = Duration::from_millis(1500);
@@ -123,7 +124,7 @@ impl Handover {
 
     /// Applies the class's shared first start and its request for a resync. Call it before the replica runs.
     pub(crate) fn configure_sharing(&self, sharing: Option<StateSharing>) {
-        self.change(|view| view.sharing = sharing);
+        self.change(|view| view.set_sharing(sharing));
     }
 
     /// Sets where the engine's own log starts, which `decree import` may decide after this agent has started. Call it
@@ -139,7 +140,13 @@ impl Handover {
     pub(crate) async fn run(&self, replica: &Handle) {
         let facts = || ReplicaFacts::of(replica);
         self.wait(View::is_used).await;
-        tokio::join!(biased; Box::pin(self.follow(&facts)), Box::pin(self.respond(&facts)), Box::pin(self.begin_requested_resyncs(replica)));
+        tokio::join!(
+            biased;
+            Box::pin(self.follow(&facts)),
+            Box::pin(self.respond(&facts)),
+            Box::pin(self.offer_requested_resyncs(replica)),
+            Box::pin(self.restart_last()),
+        );
     }
 
     /// Do not hold the result across an `await`, or while you call another method.

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! An event is only in memory until it is appended. No snapshot is stored before that, so a replay can produce it again.
+//! The exception is a resync's snapshot, which includes the event.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use decree_wire::subscription::Request;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::handover::{Handover, ResyncRole};
+use super::handover::Handover;
 use crate::protocol::subscriptions::record::Event;
 use crate::replica::Handle;
 
@@ -99,12 +100,10 @@ pub(crate) struct AgentFacts {
     pub(crate) is_inactive: bool,
     /// The replica has caught up once, or is blocked at a command.
     pub(crate) can_vote: bool,
-    /// Its outcomes differ from those of a majority of the class or from the history, or a resync discards them.
+    /// Its outcomes differ from those of a majority of the class or from the history, or a resync may discard them.
     pub(crate) is_wrong: bool,
     /// Another agent has differed from it, so it is no majority by itself.
     pub(crate) is_disputed: bool,
-    /// A resync in progress keeps its outcomes, so they need no majority.
-    pub(crate) is_chosen: bool,
     /// The command that is held until a skip is decided.
     pub(crate) held: Option<Position>,
 }
@@ -112,21 +111,18 @@ pub(crate) struct AgentFacts {
 impl AgentFacts {
     /// Whether its events may leave without another agent's vote, as those for Kafka do.
     pub(crate) fn may_speak_alone(self) -> bool {
-        !self.is_wrong && (self.is_chosen || !self.is_disputed)
+        !self.is_wrong && !self.is_disputed
     }
 
     /// What decides whether this agent's events may leave, for a subscription or for Kafka.
     pub(crate) fn of(replica: &Handle, handover: Option<&Handover>) -> Self {
-        let resync = handover.and_then(|handover| handover.resync_role(replica));
+        // This comes first, because the end of a resync makes the agent inactive.
+        let is_resyncing = handover.is_some_and(Handover::is_resyncing);
         Self {
             is_inactive: handover.is_some_and(Handover::is_inactive),
             can_vote: replica.with_progress(|progress| progress.reached || progress.blocked_at().is_some()),
             is_disputed: replica.history().is_disputed(),
-            is_wrong: match resync {
-                Some(role) => role == ResyncRole::Replaced,
-                None => replica.history().has_wrong_outcomes(),
-            },
-            is_chosen: resync == Some(ResyncRole::Chosen),
+            is_wrong: is_resyncing || replica.history().has_wrong_outcomes(),
             held: replica.held_command(),
         }
     }

@@ -100,6 +100,9 @@ pub(crate) enum HandoverNote {
     /// Asks the active agents to reply with [`Self::Present`].
     RollCall {},
     Present(Presence),
+    Offer(Offer),
+    /// The reply to an [`Offer`] that names no verifier.
+    Fitness(Fitness),
     /// Makes the active agents stop after this entry. It is void unless `after` is the last change of the revisions.
     Begin {
         after: Position,
@@ -119,8 +122,8 @@ pub(crate) enum HandoverNote {
     Saved {
         begin: Position,
     },
-    /// The incoming agent holds the state, which it got from the snapshot at `origin`. In a resync without a release, the
-    /// chosen agent has stored that snapshot.
+    /// The incoming agent holds the state, which it got from the snapshot at `origin`. If a resync's chosen agent has
+    /// begun the handover itself, it has stored that snapshot.
     Activate {
         begin: Position,
         origin: Option<Position>,
@@ -144,6 +147,27 @@ pub(crate) struct Presence {
     pub(crate) address: Option<String>,
 }
 
+/// The chosen agent of a resync asks for an empty agent to take its state. It repeats this, and pauses nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Offer {
+    /// It is void unless this is the last change of the revisions.
+    pub(crate) after: Position,
+    pub(crate) request: Resync,
+    /// The pod that must discard its state, so that there is an empty agent.
+    pub(crate) verifier: Option<String>,
+}
+
+/// Whether an agent could be a resync's verifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Fitness {
+    Serving,
+    /// It is catching up or has halted, so the class can do without it.
+    Idle,
+    /// It is shutting down, or its application is not healthy.
+    Unfit,
+}
+
 /// What a handover is for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -160,9 +184,17 @@ pub(crate) struct Request {
     /// Names the agent whose state is taken. No other votes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) resync: Option<Resync>,
+    /// The chosen agent's snapshot and events count only after the activation. Resyncs below level 20 lack this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_tentative: bool,
 }
 
 impl Request {
+    /// The same request, with the state of the agent that `resync` names.
+    pub(crate) fn with_resync(self, resync: Resync) -> Self {
+        Self { voters: 1, stores_origin: true, is_tentative: true, resync: Some(resync), ..self }
+    }
+
     /// The resync that this is, unless it is also a release.
     pub(crate) fn plain_resync(&self) -> Option<&Resync> {
         if self.revision.is_none() { self.resync.as_ref() } else { None }

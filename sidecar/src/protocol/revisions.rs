@@ -9,8 +9,8 @@
 //! therefore applied by only one revision, and anyone may abort at any time.
 //!
 //! Two other changes of a class's state use these steps, also in a class without handovers. In a resync, only the chosen
-//! agent votes. Without a release, it then goes from its snapshot straight to `Activate`. A shared first start has only
-//! `Begin` and `Activate`.
+//! agent votes. If no other agent can load its snapshot, it begins the handover itself, and omits `Saved`. A shared first
+//! start has only `Begin` and `Activate`.
 
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
@@ -108,6 +108,8 @@ pub(crate) enum Format {
     V1,
     /// Adds origins and resyncs.
     V2,
+    /// Adds [`Request::is_tentative`].
+    V3,
 }
 
 impl StoredRevisions {
@@ -131,8 +133,24 @@ impl Revisions {
         SnapshotKey { position, origin_of: if is_own_origin { self.began } else { None } }
     }
 
+    /// The snapshot in which the active agents hand over their state at `position`.
+    pub(crate) fn outgoing_snapshot(&self, position: Position) -> SnapshotKey {
+        match self.tentative_resync() {
+            Some(open) => SnapshotKey::of_resync(open.begin, open.request.revision.is_some()),
+            None => self.snapshot_at(position),
+        }
+    }
+
+    /// The open handover, if it is a resync whose snapshot does not count yet.
+    pub(crate) fn tentative_resync(&self) -> Option<&OpenHandover> {
+        self.open.as_ref().filter(|open| open.request.is_tentative)
+    }
+
     /// The oldest format that can store these revisions.
     pub(crate) fn format(&self) -> Format {
+        if self.tentative_resync().is_some() {
+            return Format::V3;
+        }
         let mut requests = self.open.iter().map(|open| &open.request);
         let needs_v2 = self.has_own_origin
             || self.awaited_origin.is_some()
@@ -201,7 +219,7 @@ impl Revisions {
                 let open = self.open_mut(begin)?;
                 let Phase::Saving(_, position) = open.phase else { return None };
                 open.phase = Phase::Loading(position);
-                if open.request.revision.is_none() {
+                if open.request.revision.is_none() && !open.request.is_tentative {
                     self.open = None;
                     self.final_snapshot = Some(position);
                 }
@@ -232,11 +250,7 @@ impl Revisions {
         let open = self.open_mut(begin)?;
         let last = match open.phase {
             Phase::Loading(position) | Phase::Starting(position) if origin == Some(position) => position,
-            Phase::Saving(_, position)
-                if origin == Some(position) && open.request.plain_resync().is_some() =>
-            {
-                position
-            }
+            Phase::Saving(_, position) if origin == Some(position) && open.is_unverified_resync() => position,
             Phase::Replaying => self.final_snapshot.unwrap_or(begin),
             _ => return None,
         };
@@ -293,6 +307,11 @@ impl OpenHandover {
     /// The position after which `agent` has said that it stopped.
     pub(crate) fn stop_of(&self, agent: &str) -> Option<Position> {
         self.votes.iter().find(|stopped| stopped.agent == agent).map(|stopped| stopped.position)
+    }
+
+    /// Whether this is a resync that the chosen agent has begun itself, so that there is no incoming agent.
+    pub(crate) fn is_unverified_resync(&self) -> bool {
+        self.request.plain_resync().is_some_and(|resync| resync.pod == self.agent)
     }
 
     /// Whether a `Stopped` note of `agent` would count.

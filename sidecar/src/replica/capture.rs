@@ -27,6 +27,7 @@ use crate::snapshot::staging::Staging;
 
 pub(crate) mod class_start;
 pub(crate) mod export;
+mod pending_events;
 
 use export::ReplicaExport;
 
@@ -154,7 +155,9 @@ impl<'a> Round<'a> {
         let revisions = context.admission.revisions(&lineage).map(Box::new);
         // A handover changes its revisions once the loaded snapshot's events are in the log.
         let needs_log_until = origin_of.and(revisions.as_ref()).map(|stored| stored.revisions.changed);
+        let pending = pending_events::save(context, &id, revisions.as_deref(), &settings, &staging).await?;
         let export = Box::new(ReplicaExport {
+            pending,
             needs_log_until,
             values: Values {
                 last: self.last,

@@ -214,6 +214,13 @@ pub(super) fn state_check_failed(why: &str) -> Trouble {
     trouble(reason::STATE_CHECK_FAILED, message)
 }
 
+pub(super) fn resync_check_failed(what: &str) -> Trouble {
+    let message = format!(
+        "Another pod loaded the snapshot, but {what}. Make the snapshot include all that agents[].app.stateCheck returns."
+    );
+    trouble(reason::SNAPSHOT_FAILED, message)
+}
+
 pub(super) fn pre_fork_server(server: &str) -> Trouble {
     let message = format!(
         "The application runs on {server}, whose worker processes each have their own memory and restart unnoticed. \

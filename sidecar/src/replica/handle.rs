@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::ports::backpressure::Queues;
 use super::state::ReplicaState;
 use super::status::KeylessCommands;
 use super::status::progress::{ApplicationHealth, Progress};
@@ -33,11 +34,12 @@ const RECORD_LATENCY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct Handle {
     state: Arc<ReplicaState>,
+    queues: Queues,
 }
 
 impl Handle {
-    pub(super) fn new(state: Arc<ReplicaState>) -> Self {
-        Self { state }
+    pub(super) fn new(state: Arc<ReplicaState>, queues: Queues) -> Self {
+        Self { state, queues }
     }
 
     pub(super) fn state(&self) -> &ReplicaState {

@@ -82,7 +82,7 @@ impl Replica {
             log,
             state: state.clone(),
             admission: wiring.admission.unwrap_or_else(|| Arc::new(AlwaysAdmitted)),
-            queues: wiring.queues,
+            queues: wiring.queues.clone(),
             snapshots: wiring.snapshots,
             volume: None,
         };
@@ -135,7 +135,7 @@ impl Replica {
             halts: writers.apply_loop,
             end: writers.end,
         };
-        Ok((Self { apply_loop, monitor }, Handle::new(state)))
+        Ok((Self { apply_loop, monitor }, Handle::new(state, wiring.queues)))
     }
 }
 

@@ -137,6 +137,10 @@ impl Restorer {
                 && !self.unloadable.contains(position)
                 && !self.failed_checks.contains(position)
         });
+        for snapshot in &mut candidates {
+            snapshot.is_rejected |= context.admission.is_last_resort(&snapshot.manifest);
+        }
+        candidates.sort_by_key(|snapshot| snapshot.is_rejected);
         if let Some(limit) = context.options.restore_before {
             drop_later_snapshots(context, &mut candidates, limit).await?;
         }

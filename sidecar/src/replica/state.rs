@@ -1,8 +1,10 @@
 //! What the apply loop, its handles and the monitor share.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use decree_wire::document::skips::Skips;
+use decree_wire::position::Position;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -78,6 +80,13 @@ impl ReplicaState {
     /// Whether the replica has reached the head recorded at startup.
     pub(super) fn reached(&self) -> bool {
         self.status.progress().reached
+    }
+
+    /// Whether the replica delivered a command at one of these positions, or no longer knows.
+    pub(super) fn may_have_delivered(&self, positions: Range<Position>) -> bool {
+        let is_delivered = |position| self.journal.is_in_window(Position(position)).unwrap_or(true);
+        positions.start < self.status.waiters.watermarks().floor
+            || (positions.start.0..positions.end.0).any(is_delivered)
     }
 
     /// Which instance is listening now.

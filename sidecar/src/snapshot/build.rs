@@ -61,6 +61,12 @@ impl Base {
 
     /// A rejected snapshot is a base only if nothing else has the commands before it.
     pub(super) fn of(capture: &Capture, catalog: &Catalog, keep: u32, has_whole_log: bool) -> Option<Self> {
+        // A resync's deduplication window describes the outcomes of one agent, so it is shared in neither direction.
+        if capture.revisions.as_ref().is_some_and(|stored| stored.revisions.tentative_resync().is_some())
+            && capture.id.origin_of.is_some()
+        {
+            return None;
+        }
         let is_copied = matches!(capture.state, CapturedState::Copied(_));
         let oldest = catalog.oldest_base(&capture.id.class, keep)?;
         let usable = catalog.of(&capture.id.class).filter(|manifest| {
@@ -69,6 +75,7 @@ impl Base {
                 && manifest.id.position.next() >= capture.export.history_start();
             manifest.respects(&capture.skips, &catalog.unaffected, &catalog.lineage)
                 && (has_commands || is_copied)
+                && manifest.events.pending.is_none()
         });
         let newest = catalog.of(&capture.id.class).next_back()?;
         let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));

@@ -20,7 +20,7 @@ impl Snapshots {
     pub(crate) async fn store_confirmed(&self, capture: Capture) -> Result<(), Error> {
         let snapshots = self.clone();
         let stored = self.on_main_runtime(async move {
-            // An origin has no commands beyond the snapshot that it was made from.
+            // An origin has no commands beyond the snapshot that it was made from, and a resync's holds its events.
             if capture.id.origin_of.is_none() {
                 wait_for_events(&capture).await?;
             }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   CLASS/POSITION-LOG.manifest
-//!   CLASS/POSITION-LOG.origin-BEGIN.manifest     the same position, as the first agent of a new revision holds it
+//!   CLASS/POSITION-LOG.origin-BEGIN.manifest     the state that a new revision or a resync starts from
 //!   CLASS/POSITION-LOG.manifest.rejected         marks a snapshot that failed its check in a restore
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst           a part, which later snapshots may reference too
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst.damaged   marks a file that failed verification
@@ -66,6 +66,9 @@ pub(crate) struct LoggedEvents {
     pub(crate) unsent_from: Option<Position>,
     /// The events of the snapshot's commands lie at or before this entry. `None` if the class has no subscriptions.
     pub(crate) appended_by: Option<Place>,
+    /// In a resync, the events that were in neither the log nor Kafka yet. An agent that restores the snapshot sends them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pending: Option<Part>,
 }
 
 impl LoggedEvents {
@@ -126,7 +129,9 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, Error> {
-        if self.id.origin_of.is_some() {
+        if self.events.pending.is_some() {
+            checked_json::encode_as(checked_json::RESYNC_FORMAT, self)
+        } else if self.id.origin_of.is_some() {
             checked_json::encode_as(checked_json::ORIGIN_FORMAT, self)
         } else if self.events.is_empty() {
             checked_json::encode(self)
@@ -156,7 +161,7 @@ impl Manifest {
             AppState::Commands { segments } => (None, &segments[..]),
         };
         let segments = self.window.iter().chain(segments).map(|segment| &segment.part);
-        [&self.values, &self.outcomes].into_iter().chain(segments).chain(single)
+        [&self.values, &self.outcomes].into_iter().chain(segments).chain(single).chain(&self.events.pending)
     }
 
     /// The compressed size of all parts.

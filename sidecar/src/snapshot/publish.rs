@@ -12,7 +12,6 @@ use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{AppState, Manifest, SnapshotId};
 use super::settings::Settings;
-use crate::protocol::snapshot_key::SnapshotKey;
 use crate::util::ambient::{now_ms, spawn_blocking};
 
 #[cfg(test)]
@@ -89,8 +88,7 @@ fn share_unchanged_state(manifest: &mut Manifest, catalog: &Catalog) {
     let Manifest { id, state, .. } = manifest;
     if id.origin_of.is_some()
         && let AppState::Http { part, .. } | AppState::Volume { part } = state
-        && let Some(source) =
-            catalog.of(&id.class).find(|source| source.key() == SnapshotKey::at(id.position))
+        && let Some(source) = catalog.of(&id.class).find(|source| source.id.position == id.position)
         && let AppState::Http { part: stored, .. } | AppState::Volume { part: stored } = &source.state
         && stored.sha256 == part.sha256
     {

@@ -99,9 +99,10 @@ impl Files for StagedFiles {
 
 /// Names the staged files after the snapshot, because the store deletes those of other logs.
 pub(crate) fn rename(mut manifest: Manifest, staging: &Staging) -> io::Result<Manifest> {
-    let Manifest { id, values, outcomes, window, state, .. } = &mut manifest;
+    let Manifest { id, values, outcomes, window, state, events, .. } = &mut manifest;
     let mut parts = vec![("values", values), ("outcomes", outcomes)];
     parts.extend(window.iter_mut().map(|segment| ("window", &mut segment.part)));
+    parts.extend(events.pending.iter_mut().map(|part| ("events", part)));
     match state {
         AppState::Http { part, .. } | AppState::Volume { part } => parts.push(("state", part)),
         AppState::Commands { segments } => {

@@ -134,10 +134,11 @@ impl Header {
     /// The parts, in the order of the file.
     pub(crate) fn parts(&self) -> Vec<(&Part, PartKind)> {
         let mut parts = Vec::new();
-        for Manifest { values, outcomes, window, state, .. } in self.snapshots() {
+        for Manifest { values, outcomes, window, state, events, .. } in self.snapshots() {
             parts.extend([(values, PartKind::Values), (outcomes, PartKind::Records)]);
             parts.extend(window.iter().map(|segment| (&segment.part, PartKind::Window)));
             parts.extend(state_parts(state));
+            parts.extend(events.pending.iter().map(|part| (part, PartKind::Records)));
         }
         if let Content::Seed { state: Some(state), .. } = &self.content {
             parts.extend(state_parts(state));

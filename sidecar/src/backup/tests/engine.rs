@@ -127,6 +127,7 @@ impl Engine {
         content.subscriptions = self.follow(Ledger::default(), 0..position.next().0).await;
         let last = Place { log: log.clone(), position: Position(self.log.head().await.unwrap().0 - 1) };
         let events = LoggedEvents {
+            pending: None,
             unsent_from: content.subscriptions.unsent_from(),
             appended_by: (origin_of.is_some() || !content.subscriptions.is_empty()).then_some(last),
         };

@@ -1,14 +1,19 @@
 //! Takes the replica's outcomes into the outbox, and holds it back while too many are not in Kafka yet.
 
+use std::ops::Range;
+
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 
 use super::Events;
+use super::carried::{self, Carried, Queue};
 use super::outbox::applied_command;
 use crate::replica::ports::backpressure::Backpressure;
 use crate::replica::ports::observer::{Observer, Reset};
 use crate::replica::{Applied, Error};
+use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::manifest::Lineage;
+use crate::snapshot::part::{PartReader, PartWriter};
 
 impl Observer for Events {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
@@ -30,9 +35,9 @@ impl Observer for Events {
         let next = reset.current().map_or(Position(0), |current| current.checkpoint.next());
         let mut outbox = self.outbox();
         outbox.restart(next, reset.current().and_then(|current| current.settings.log.events));
+        let carried = Carried::take(&mut outbox.carried, next);
         if let Reset::Restored(_) = reset {
-            // The snapshot was stored only after the events up to it.
-            outbox.advance(next);
+            outbox.restore(carried);
         }
     }
 }
@@ -52,6 +57,21 @@ impl Backpressure for Events {
 
     fn wants_rebuild(&self) -> bool {
         self.outbox().wants_rebuild()
+    }
+
+    fn missing(&self) -> Option<Range<Position>> {
+        self.outbox().missing()
+    }
+
+    fn save_pending(&self, out: &mut PartWriter) -> Result<(), SnapshotError> {
+        let pending = self.outbox().pending();
+        carried::write(Queue::Kafka, &pending, out)
+    }
+
+    fn load_pending(&self, position: Position, part: PartReader) -> Result<(), SnapshotError> {
+        let carried = Carried::read(Queue::Kafka, position, part)?;
+        self.outbox().carried = Some(carried);
+        Ok(())
     }
 
     fn delays_snapshot(&self, last: Position, settings: &Settings) -> bool {

@@ -1,6 +1,7 @@
 //! The outcomes that this replica has and that its class has not emitted yet. No I/O.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +9,11 @@ use decree_wire::attributes::{header, name};
 use decree_wire::command::{Command, Identity};
 use decree_wire::position::Position;
 use decree_wire::settings::EventSettings;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
+use super::carried::Carried;
 use crate::app::{Delivery, Outcome};
 use crate::replica::Applied;
 use crate::snapshot::manifest::Lineage;
@@ -24,8 +27,8 @@ const OVERHEAD_BYTES: u64 = 384;
 /// An outcome's source quotes that of its command, so it grows with every hop. A longer one is replaced by its hash.
 const MAX_CHAINED_SOURCE_BYTES: usize = 128;
 
-/// An applied command, with what its events need.
-#[derive(Debug)]
+/// An applied command, with what its events need. A resync's snapshot stores this with postcard.
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AppliedCommand {
     pub(crate) position: Position,
     pub(crate) log_time: i64,
@@ -38,6 +41,7 @@ pub(crate) struct AppliedCommand {
     pub(crate) tracestate: Option<String>,
     pub(crate) outcome: Outcome,
     /// The outcome may be the response to a second delivery, such as 200 where the first got 201. No digest covers it.
+    #[serde(skip)]
     pub(crate) is_redelivery: bool,
 }
 
@@ -96,6 +100,7 @@ pub(crate) struct Outbox {
     /// When the cursor last advanced, or was last up to date.
     progressed: Option<Instant>,
     wants_rebuild: bool,
+    pub(super) carried: Option<Carried<AppliedCommand>>,
 }
 
 /// The replica's side.
@@ -114,6 +119,26 @@ impl Outbox {
         self.wants_rebuild = false;
         self.accepted_before = Position(0);
         self.progressed = Some(Instant::now());
+    }
+
+    /// Follows [`Self::restart`] at a snapshot. Every earlier outcome is emitted, except those that it has `carried`.
+    pub(super) fn restore(&mut self, carried: Vec<AppliedCommand>) {
+        self.start = carried.first().map_or(self.next, |first| first.position);
+        self.advance(self.start);
+        let cursor = self.lowest_cursor();
+        for applied in carried.into_iter().filter(|applied| applied.position >= cursor) {
+            self.bytes += applied.size();
+            self.pending.push_back(Arc::new(applied));
+        }
+    }
+
+    pub(super) fn pending(&self) -> Vec<Arc<AppliedCommand>> {
+        self.pending.iter().cloned().collect()
+    }
+
+    /// The positions after the cursor whose outcomes this replica lacks.
+    pub(super) fn missing(&self) -> Option<Range<Position>> {
+        self.lacks_outcomes().then(|| self.lowest_cursor()..self.start)
     }
 
     /// Records a processed entry, and the settings in effect after it.
@@ -352,6 +377,18 @@ pub(crate) mod tests {
         outbox.advance(Position(7));
         assert!(!outbox.wants_rebuild());
         assert_eq!(unemitted(&outbox, 9), Some((vec![7], 8)));
+    }
+
+    #[test]
+    fn the_outcomes_in_the_snapshot_of_a_resync_are_offered_unless_they_were_emitted() {
+        for (cursor, expected) in [(0, Some((vec![3, 5], 8))), (4, Some((vec![5], 8))), (8, None)] {
+            let stored = postcard::to_stdvec(&vec![applied(3, "a/b", "x"), applied(5, "a/b", "y")]).unwrap();
+            let mut outbox = Outbox::default();
+            outbox.advance(Position(cursor));
+            outbox.restart(Position(8), ON);
+            outbox.restore(postcard::from_bytes(&stored).unwrap());
+            assert_eq!((unemitted(&outbox, 9), outbox.missing()), (expected, None));
+        }
     }
 
     #[test]

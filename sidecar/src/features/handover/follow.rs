@@ -101,9 +101,8 @@ impl Handover {
 
 /// The last snapshot that a handover has stored, which a member without S3 must copy.
 fn newest_snapshot(View { revisions, .. }: &View) -> Option<SnapshotKey> {
-    let position = match revisions.open.as_ref().map(|open| &open.phase) {
-        Some(Phase::Loading(position)) => *position,
-        _ => revisions.final_snapshot.or(revisions.active.origin)?,
-    };
-    Some(revisions.snapshot_at(position))
+    Some(match revisions.open.as_ref().map(|open| &open.phase) {
+        Some(Phase::Loading(position)) => revisions.outgoing_snapshot(*position),
+        _ => revisions.snapshot_at(revisions.final_snapshot.or(revisions.active.origin)?),
+    })
 }

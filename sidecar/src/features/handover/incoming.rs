@@ -1,4 +1,4 @@
-//! The new revision's part in a handover: it asks for the class, gets its state, and becomes active.
+//! The part of a new revision, or of a resync's verifier, in a handover: it asks for the class, gets its state, and becomes active.
 
 use std::time::Duration;
 
@@ -50,6 +50,10 @@ async fn ask_for_class(handover: &Handover) -> Option<Position> {
     let after = handover.view().revisions.changed;
     // Do not pause the class for a snapshot that cannot be fetched.
     let is_store_readable = handover.snapshots.candidates().await.is_ok();
+    let offer = handover.view().offer().cloned();
+    if let Some(offer) = offer.filter(|_| is_store_readable) {
+        return handover.begin(offer.after, Request::default().with_resync(offer.request)).await;
+    }
     let needs_majority = {
         let view = handover.view();
         view.revisions.awaited_origin.is_none() && view.resync_for_release().is_none()
@@ -59,8 +63,8 @@ async fn ask_for_class(handover: &Handover) -> Option<Position> {
         return None;
     }
     let request = request(&handover.view())?;
-    match request.resync {
-        Some(_) => handover.begin(after, Request { voters: 1, ..request }).await,
+    match request.resync.clone() {
+        Some(resync) => handover.begin(after, request.with_resync(resync)).await,
         // A request that was withdrawn meanwhile leaves this agent without a roll call.
         None if !needs_majority && handover.view().revisions.awaited_origin.is_none() => None,
         None => handover.begin_with_voters(after, request, &voters).await,
@@ -74,14 +78,19 @@ fn request(view: &View) -> Option<Request> {
     (!view.revisions.admits(&view.own.revision)).then(|| Request {
         revision: Some(view.own.revision.clone()),
         generation,
-        voters: 0,
         stores_origin: starts_class || view.rollout.as_ref().is_some_and(|rollout| rollout.stores_origin),
         resync: if starts_class { None } else { view.resync_for_release().cloned() },
+        ..Request::default()
     })
 }
 
 fn is_replay(handover: &Handover, begin: Position) -> bool {
     handover.view().open(begin).is_some_and(|open| open.phase == Phase::Replaying)
+}
+
+/// Whether an earlier process loaded a resync's snapshot. It may have stopped before it checked the state.
+fn has_missed_check(view: &View, begin: Position) -> bool {
+    view.open_resync().is_some() && view.resync.verified != Some(begin)
 }
 
 async fn while_open<T>(handover: &Handover, begin: Position, work: impl Future<Output = T>) -> Option<T> {
@@ -123,7 +132,10 @@ pub(super) async fn after_restore(
         }
         // There is no snapshot yet. The replica stops at the log's first settings.
         Ok(()) if matches!(open.phase, Phase::Starting(_)) => return Ok(()),
-        Ok(()) => return Err(Halt::Handover),
+        Ok(()) => {
+            handover.change(|view| view.resync.verified = Some(open.begin));
+            return Err(Halt::Handover);
+        }
         Err(Halt::Wait(trouble) | Halt::Local(trouble) | Halt::Held(trouble) | Halt::Trimmed(trouble)) => {
             &trouble.message
         }
@@ -144,7 +156,7 @@ pub(super) async fn activate(
     let replay = *handover.replay.lock();
     let origin = match replay {
         Some(replay) if replay.begin == begin => replay.origin,
-        _ if is_replay(handover, begin) => {
+        _ if is_replay(handover, begin) || has_missed_check(&handover.view(), begin) => {
             handover.abort(begin, "the new pod's sidecar restarted").await;
             return Ok(());
         }
@@ -196,8 +208,10 @@ async fn prepare_origin(
     let stores_origin = handover.view().open(begin).is_some_and(|open| open.request.stores_origin);
     let (true, Some(position)) = (stores_origin, replica.position()) else { return Ok(true) };
     let key = SnapshotKey { position, origin_of: Some(begin) };
+    // Without a release, a resync's origin is the snapshot that was just loaded.
+    let is_loaded = handover.view().awaited_snapshot() == Some(key);
     let store = async {
-        if !handover.snapshots.has(key) {
+        if !is_loaded && !handover.snapshots.has(key) {
             replica.save_origin(key).await?;
         }
         handover.snapshots.wait_until_durable(key).await;

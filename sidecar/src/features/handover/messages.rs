@@ -12,16 +12,13 @@ fn trouble(reason: &str, message: String) -> Trouble {
 
 /// Why the state of an agent that is not active must be discarded.
 pub(super) fn outdated(view: &View) -> &'static str {
-    if is_resynced(view) {
-        "a resync has given its class the state of another pod"
+    if view.awaits_resync() {
+        "a resync needs this pod to load the chosen pod's snapshot"
+    } else if view.role() == Role::Retired && view.last_resync().is_some() {
+        "a resync has given its class a snapshot to start from"
     } else {
         "its state is from an earlier or aborted handover"
     }
-}
-
-/// Whether the latest activation was a resync.
-fn is_resynced(View { revisions, .. }: &View) -> bool {
-    revisions.resynced.as_ref().is_some_and(|resynced| Some(resynced.position) == revisions.began)
 }
 
 /// Why the agent applies no commands, unless it is active.
@@ -32,9 +29,9 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
     let is_new_class = view.revisions.active.revision.is_none() && !view.may_join();
     Some(match (view.role(), failure) {
         (Role::Active, _) => return None,
-        (Role::Retired, _) if is_resynced(view) && view.revisions.admits(own_revision) => trouble(
+        (Role::Retired, _) if view.last_resync().is_some() && view.revisions.admits(own_revision) => trouble(
             reason::RETIRED,
-            "A resync has given the class the state of another pod. This pod will restore it.".into(),
+            "A resync has given the class a snapshot to start from. This pod will restore it.".into(),
         ),
         (Role::Retired, _) if own_revision == active => {
             trouble(reason::RETIRED, "This pod applies no more commands.".into())
@@ -45,6 +42,13 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
                 "Revision {active} is active. This pod has revision {own_revision}, and applies no more commands."
             ),
         ),
+        _ if view.awaits_resync() => trouble(
+            reason::RESTORING,
+            "A resync is in progress. This pod waits for the chosen pod's snapshot.".into(),
+        ),
+        _ if view.may_join() => {
+            trouble(reason::RESTORING, "This pod discards its state, and then rejoins its class.".into())
+        }
         (_, Some(failure)) if is_new_class => trouble(
             reason::HANDOVER_FAILED,
             format!(

@@ -5,7 +5,7 @@ use decree_wire::position::Position;
 use super::resync::why_not_chosen;
 use super::{Handover, Holding, View, provider};
 use crate::protocol::note::HandoverNote;
-use crate::protocol::revisions::Phase;
+use crate::protocol::revisions::{OpenHandover, Phase};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::replica::Halt;
 use crate::replica::ports::host::Outgoing;
@@ -61,23 +61,25 @@ async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: P
     if let Some(why) = provider::objection(replica.dispute(), handover, begin, &vote).await {
         return handover.abort(begin, &why).await;
     }
-    let key = handover.view().revisions.snapshot_at(position);
+    let key = handover.view().revisions.outgoing_snapshot(position);
     // A class that is blocked right after an earlier handover's position still has that snapshot.
     if !handover.snapshots.has(key)
         && let Err(error) = replica.save(&vote, key).await
     {
         return handover.abort(begin, &format!("cannot take the snapshot: {error}")).await;
     }
-    let is_plain_resync =
-        handover.view().open(begin).is_some_and(|open| open.request.plain_resync().is_some());
-    if is_plain_resync {
+    // An application without commands may have restarted unnoticed.
+    if !is_voter(replica, handover, begin).await {
+        return;
+    }
+    if handover.view().open(begin).is_some_and(OpenHandover::is_unverified_resync) {
         complete_resync(handover, begin, key).await;
     } else {
         handover.announce(begin, HandoverNote::Saved { begin }).await;
     }
 }
 
-/// Makes this agent the only active one. The others discard their state, so its snapshot must outlive it first.
+/// Activates the resync of a class that has no other agent. Later ones need the snapshot, so it must be durable first.
 async fn complete_resync(handover: &Handover, begin: Position, key: SnapshotKey) {
     handover.snapshots.wait_until_durable(key).await;
     handover.change(|view| view.provided_for = Some(begin));

@@ -1,4 +1,4 @@
-//! Appends the notes that need no work from the replica: claims, answers to roll calls, renewals and aborts.
+//! Appends the notes that need no work from the replica: claims, answers to roll calls and offers, renewals and aborts.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use decree_wire::rollout::Role;
 use tokio::time::{Instant, timeout};
 
 use super::{Handover, ReplicaFacts, View};
-use crate::protocol::note::{HandoverNote, Presence};
+use crate::protocol::note::{Fitness, HandoverNote, Presence};
 use crate::protocol::revisions::Phase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -28,6 +28,7 @@ impl Handover {
                 let has_caught_up = view.role() == Role::Active && facts.has_caught_up();
                 has_caught_up && std::mem::take(&mut view.was_retired)
             });
+            self.view.send_if_modified(View::step_aside);
             let seen = self.view().roll_call;
             let note = due(&self.view(), facts, renewed.elapsed() >= RENEW_INTERVAL);
             match note {
@@ -61,13 +62,21 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
                  fix with rollout.strategy: Replay"
             )
         });
-        return match view.objection().or(hold).or(blocked) {
+        // The incoming agent of a release does not know that the chosen one refuses.
+        let refusal =
+            view.resync.attempt.refusal.as_ref().filter(|refusal| {
+                open.phase == Phase::Stopping && view.open_resync() == Some(&refusal.request)
+            });
+        return match view.objection().or(hold).or(blocked).or(refusal.map(|refusal| refusal.why.clone())) {
             Some(why) => Some(HandoverNote::Abort { begin: open.begin, why }),
             None if is_renewal_due && matches!(role, Role::Active | Role::Incoming) => {
                 Some(HandoverNote::Alive { begin: open.begin })
             }
             None => None,
         };
+    }
+    if view.owes_fitness && view.resync.offer().is_some() {
+        return Some(HandoverNote::Fitness(fitness(view, replica)));
     }
     // Without handovers, only the agents that a resync has retired ask who is active.
     if role != Role::Active || !revisions.is_enabled && view.roll_call.is_none() {
@@ -91,4 +100,14 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
         .is_some_and(|(at, last)| Some(*at) > view.roll_call && *last == presence);
     (!is_known || revisions.final_snapshot.is_some() && !is_leaving)
         .then_some(HandoverNote::Present(presence))
+}
+
+fn fitness(view: &View, replica: ReplicaFacts) -> Fitness {
+    if view.is_leaving() || !replica.has_application {
+        Fitness::Unfit
+    } else if replica.is_running && view.role() == Role::Active {
+        Fitness::Serving
+    } else {
+        Fitness::Idle
+    }
 }

@@ -33,6 +33,18 @@ impl RestoreRules for Handover {
         self.view().may_restore(manifest)
     }
 
+    /// Below level 20, an aborted resync left an ordinary snapshot, and the log may have been trimmed behind that.
+    fn is_last_resort(&self, manifest: &Manifest) -> bool {
+        let view = self.view();
+        let open = view.stored_in(manifest).and_then(|stored| stored.revisions.open.as_ref());
+        let begin = open.filter(|open| open.request.resync.is_some()).map(|open| open.begin);
+        begin == Some(manifest.id.position) && begin != view.origin()
+    }
+
+    fn is_on_trial(&self, manifest: &Manifest) -> bool {
+        manifest.id.origin_of.is_some_and(|begin| Some(begin) != self.view().revisions.began)
+    }
+
     fn is_foreign(&self, manifest: &Manifest) -> bool {
         let view = self.view();
         let position = manifest.id.position;
@@ -40,7 +52,7 @@ impl RestoreRules for Handover {
         // In a resync, the manifest's revision is compared below.
         let is_handed_over =
             view.origin() == Some(position) && manifest.id.origin_of.is_none() && resync.is_none();
-        if view.incoming().is_some() || is_handed_over {
+        if view.incoming().is_some_and(|open| open.request.revision.is_some()) || is_handed_over {
             return true;
         }
         let Some(stored) = &manifest.revisions else { return false };

@@ -10,7 +10,8 @@ use decree_wire::resync::{Resync, ResyncFailure};
 use decree_wire::rollout::{Role, Rollout, RolloutReport, StateSharing};
 use tokio::time::Instant;
 
-use crate::protocol::note::{HandoverNote, Presence};
+use super::resync_state::{Attempt, ResyncState};
+use crate::protocol::note::{HandoverNote, Offer, Presence};
 use crate::protocol::revisions::{OpenHandover, Phase, Revisions, StoredRevisions};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::manifest::{Lineage, Manifest};
@@ -46,15 +47,6 @@ pub(crate) enum Holding {
     StateOf(Option<Position>),
 }
 
-/// What the resync in progress means for an agent's outcomes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResyncRole {
-    /// They count, whatever the other agents say.
-    Chosen,
-    /// They are about to be discarded.
-    Replaced,
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Shutdown {
     #[default]
@@ -73,16 +65,17 @@ pub(crate) struct View {
     /// The first entry that `revisions` does not cover. It is never behind the replica.
     pub(crate) next: Position,
     pub(crate) holding: Holding,
-    /// A snapshot shows that the class has used handovers.
+    /// A snapshot or an offer shows that the class has used handovers.
     pub(crate) has_history: bool,
     /// The agent has retired, and has not caught up as an active one since. It forwards requests even while it is reset.
     pub(crate) was_retired: bool,
     /// `revisions` cover the log's first settings.
     has_settings: bool,
-    /// The `Begin` entry of a resync for which this very application has provided the snapshot. It keeps its state.
+    /// The `Begin` entry of a resync from this very application, which keeps its state because it has no peer.
     pub(super) provided_for: Option<Position>,
-    /// Why this agent does not begin the resync that names it.
-    pub(super) resync_refusal: Option<ResyncFailure>,
+    pub(super) resync: ResyncState,
+    /// The chosen agent of a resync waits for this agent's fitness.
+    pub(super) owes_fitness: bool,
     /// The command at which the replica was blocked during the open handover.
     pub(super) blocked_at: Option<Position>,
     pub(super) shutdown: Shutdown,
@@ -95,7 +88,7 @@ pub(crate) struct View {
 }
 
 /// Whether another attempt may follow `count` aborted ones, of which the last ended at `aborted_ms`.
-pub(super) fn has_backed_off(count: u32, aborted_ms: i64, now_ms: i64) -> bool {
+fn has_backed_off(count: u32, aborted_ms: i64, now_ms: i64) -> bool {
     let backoff = (MIN_BACKOFF_MS << (count.clamp(1, 16) - 1)).min(MAX_BACKOFF_MS);
     now_ms.saturating_sub(aborted_ms) >= backoff
 }
@@ -115,7 +108,9 @@ impl View {
     /// Whether an empty application may get the class's current state now.
     pub(super) fn may_join(&self) -> bool {
         let shares_first_start = self.sharing.as_ref().is_some_and(|sharing| sharing.first_start);
-        (self.has_settings || !shares_first_start) && self.revisions.admits(&self.own.revision)
+        (self.has_settings || !shares_first_start)
+            && self.revisions.admits(&self.own.revision)
+            && !self.awaits_resync()
     }
 
     pub(crate) fn role(&self) -> Role {
@@ -182,6 +177,58 @@ impl View {
             && !self.is_leaving()
     }
 
+    pub(super) fn set_sharing(&mut self, sharing: Option<StateSharing>) {
+        let request = |sharing: &Option<StateSharing>| sharing.as_ref()?.resync.clone();
+        if request(&sharing) != request(&self.sharing) {
+            self.resync.attempt = Attempt::after(self.revisions.resync_failure.clone());
+        }
+        self.sharing = sharing;
+    }
+
+    /// The standing offer of another agent, if this one could take it.
+    pub(super) fn offer(&self) -> Option<&Offer> {
+        self.resync.offer().filter(|offer| {
+            offer.after == self.revisions.changed
+                && Some(&offer.request) == self.requested_resync()
+                && self.could_verify(&offer.request)
+                && !self.is_leaving()
+        })
+    }
+
+    fn could_verify(&self, request: &Resync) -> bool {
+        request.pod != self.own.agent && self.revisions.admits(&self.own.revision)
+    }
+
+    /// Whether an empty application should wait for a resync's snapshot, and not for a state that is about to be replaced.
+    pub(super) fn awaits_resync(&self) -> bool {
+        let open = self.revisions.tentative_resync().and_then(|open| open.request.plain_resync());
+        self.offer().is_some() || open.is_some_and(|request| self.could_verify(request))
+    }
+
+    /// Gives up this agent's state if an offer names it as the verifier. Returns whether it did.
+    pub(super) fn step_aside(&mut self) -> bool {
+        let is_named = self.offer().is_some_and(|offer| offer.verifier.as_ref() == Some(&self.own.agent));
+        let is_due = is_named && self.role() == Role::Active;
+        if is_due {
+            self.holding = Holding::Nothing;
+            self.was_retired = true;
+        }
+        is_due
+    }
+
+    /// The resync that was the latest activation, if one was.
+    pub(super) fn last_resync(&self) -> Option<&Resync> {
+        let resynced = self.revisions.resynced.as_ref()?;
+        (Some(resynced.position) == self.revisions.began).then_some(&resynced.request)
+    }
+
+    /// Whether this agent has provided a resync's state, and must not restart until another one serves.
+    pub(super) fn restarts_last(&self) -> bool {
+        self.role() == Role::Retired
+            && self.resync.relieved != self.revisions.began
+            && self.last_resync().is_some_and(|request| request.uid == self.own.uid && !request.with_release)
+    }
+
     /// The configured request for a resync, until that or a handover has completed.
     pub(super) fn requested_resync(&self) -> Option<&Resync> {
         let request = self.sharing.as_ref()?.resync.as_ref()?;
@@ -198,16 +245,17 @@ impl View {
         self.revisions.open.as_ref()?.request.resync.as_ref()
     }
 
-    /// The aborted attempts at `request`.
+    /// The aborted attempts at `request`, if there has been one since it was made.
     pub(super) fn failure_of(&self, request: &Resync) -> Option<&ResyncFailure> {
-        self.revisions.resync_failure.as_ref().filter(|failure| failure.request == *request)
+        let is_new = self.revisions.resync_failure != self.resync.attempt.earlier_failure;
+        self.revisions.resync_failure.as_ref().filter(|failure| is_new && failure.request == *request)
     }
 
     /// Whether this agent must be reset if it is retired, because its revision is wanted or active again.
     pub(crate) fn is_needed(&self) -> bool {
         let forwarder = self.rollout.as_ref().and_then(|rollout| rollout.forwarder.as_ref());
         let is_active = self.revisions.admits(&self.own.revision) && !self.is_leaving();
-        forwarder != Some(&self.own.agent) && (self.wanted().is_some() || is_active)
+        forwarder != Some(&self.own.agent) && (self.wanted().is_some() || is_active) && !self.restarts_last()
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
@@ -216,6 +264,9 @@ impl View {
 
     /// Whether this agent should ask for the class now.
     pub(crate) fn is_due(&self, now_ms: i64) -> bool {
+        if self.offer().is_some() {
+            return true;
+        }
         let failure = self.revisions.failure.as_ref().filter(|last| last.revision == self.own.revision);
         // Without an active agent, a longer wait would only prolong the outage.
         let count = |count: u32| if self.revisions.failed_in_replay { 1 } else { count };
@@ -243,10 +294,13 @@ impl View {
             Phase::Loading(position) => position,
             _ => self.revisions.final_snapshot?,
         };
-        Some(self.revisions.snapshot_at(position))
+        Some(self.revisions.outgoing_snapshot(position))
     }
 
     pub(crate) fn may_restore(&self, manifest: &Manifest) -> bool {
+        if self.incoming().is_some_and(|open| open.request.is_tentative) {
+            return Some(manifest.key()) == self.awaited_snapshot();
+        }
         let position = Some(manifest.id.position);
         let began = self.stored_in(manifest).and_then(|stored| stored.began);
         let is_descendant = position > self.origin() && began == self.revisions.began;
@@ -305,10 +359,19 @@ impl View {
         let note = self.revisions.observe(entry, &self.own.class);
         let is_change = self.revisions.changed == entry.position;
         self.track_open();
+        self.resync.expire_offer(entry.log_time);
         let Some((agent, note)) = note else { return is_change };
         let activation = self.revisions.active.number;
         match note {
             HandoverNote::RollCall {} => self.roll_call = Some(entry.position),
+            HandoverNote::Offer(offer) => {
+                // The agent must reply even if its configuration does not have the request yet.
+                self.has_history = true;
+                self.owes_fitness = offer.verifier.is_none() && self.could_verify(&offer.request);
+                self.resync.observe_offer(offer, entry.log_time);
+            }
+            HandoverNote::Fitness(_) if agent == self.own.agent => self.owes_fitness = false,
+            HandoverNote::Fitness(fitness) => self.resync.attempt.observe_reply(agent, fitness),
             HandoverNote::Present(presence) if presence.activation == activation => {
                 self.peers.insert(agent, (entry.position, presence));
                 if self.peers.len() > MAX_PEERS {
@@ -358,12 +421,18 @@ impl View {
         let is_voter = |agent: &&String| **agent != open.agent || open.request.revision.is_none();
         let voters = self.heard.keys().filter(is_voter).filter(|agent| !is_silent(agent)).count();
         let chosen = open.request.resync.as_ref().map(|resync| &resync.pod);
-        let is_wanted = self.wanted().is_some() || self.may_start_class();
+        let plain_resync = open.request.plain_resync();
+        let is_wanted = self.wanted().is_some() || self.may_start_class() || plain_resync.is_some();
+        let is_withdrawn =
+            plain_resync.is_some() && (plain_resync != self.requested_resync() || self.is_leaving());
         let timeout = self.timeout();
         Some(match &open.phase {
             _ if is_silent(&open.agent) => format!("pod {} stopped responding", open.agent),
             _ if self.role() == Role::Incoming && !is_wanted => {
                 format!("pod {} is stopping, or its revision is no longer wanted", open.agent)
+            }
+            _ if self.role() == Role::Incoming && is_withdrawn => {
+                format!("pod {} is stopping, or the request was withdrawn", open.agent)
             }
             Phase::Replaying if self.role() == Role::Active => {
                 "a pod of the active revision is running".into()
@@ -392,8 +461,7 @@ impl View {
     }
 
     pub(super) fn report(&self) -> RolloutReport {
-        let Revisions { changed, active, open, failure, resynced, resync_failure, .. } =
-            self.revisions.clone();
+        let Revisions { changed, active, open, failure, resynced, .. } = self.revisions.clone();
         let mut report = RolloutReport::default();
         report.revision = self.own.revision.clone();
         report.role = self.role();
@@ -402,7 +470,10 @@ impl View {
         report.failure = failure;
         report.chosen = self.open_resync().map(|resync| resync.pod.clone());
         report.resynced = resynced;
-        report.resync_failure = self.resync_refusal.clone().or(resync_failure);
+        report.resync_failure = self
+            .requested_resync()
+            .and_then(|request| self.resync.attempt.refusal.as_ref().or(self.failure_of(request)))
+            .cloned();
         report.step = open.as_ref().map(OpenHandover::step);
         report.incoming = open.and_then(|open| open.request.revision);
         report

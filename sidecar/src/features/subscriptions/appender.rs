@@ -154,7 +154,7 @@ impl Appender<'_> {
     ) -> Vec<(&str, Append)> {
         let state = self.subscriptions.state();
         let State { pending, quorum, .. } = &*state;
-        let is_fit = (facts.can_vote || pending.is_full()) && !facts.is_wrong;
+        let is_fit = (facts.can_vote || pending.is_full()) && !facts.is_wrong && !facts.is_inactive;
         let lowest = self.open(&state).map(|(_, active)| active).min_by_key(|active| active.cursor);
         let Some(lowest) = lowest else { return Vec::new() };
         let Some(confirmed) = state.confirmed(facts) else { return Vec::new() };
@@ -210,7 +210,9 @@ impl Appender<'_> {
                 if quorum.has_replaying_peer() { REBUILD_ROUNDS_DURING_REPLAY } else { REBUILD_ROUNDS };
             // A new sender waits again, because its predecessor's pod may be restarting for this very rebuild.
             let is_due = quorum.is_sender() && rounds.min(quorum.round - quorum.term_round) >= limit;
-            state.pending.is_rebuild_requested |= lacks && is_due;
+            // Without a majority, this may be the only copy of a state that clients have seen.
+            let may_be_right = facts.is_disputed && !facts.is_wrong;
+            state.pending.is_rebuild_requested |= lacks && is_due && !may_be_right;
             let why = match error {
                 _ if rounds < STALLED_ROUNDS => return,
                 Some(error) => error,

@@ -1,5 +1,7 @@
 //! Takes the replica's outcomes for the subscriptions, and holds it back while too many are not in the log yet.
 
+use std::ops::Range;
+
 use decree_wire::control::Control;
 use decree_wire::document::skips::Place;
 use decree_wire::entry::Body;
@@ -10,13 +12,16 @@ use decree_wire::subscription::Subscription;
 use super::Subscriptions;
 use super::state::State;
 use crate::app::Delivery;
+use crate::features::events::carried::{self, Carried, Queue};
 use crate::features::events::outbox::{applied_command, is_redelivery};
 use crate::features::events::records::Origin;
 use crate::protocol::note::{Content, DigestVote, Note};
 use crate::replica::ports::backpressure::Backpressure;
 use crate::replica::ports::observer::{Observer, Reset};
 use crate::replica::{Applied, Error};
+use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::manifest::Lineage;
+use crate::snapshot::part::{PartReader, PartWriter};
 
 impl Observer for Subscriptions {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
@@ -32,11 +37,12 @@ impl Observer for Subscriptions {
             )
         });
         let (at, ledger) = current.unwrap_or_default();
-        // A snapshot was stored only after the events up to it.
+        // A snapshot was stored only after the events up to it, or else carries them.
         let start = if let Reset::Resumed(_) = reset { at.next } else { Position(0) };
         let generation = reset.current().map_or(0, |current| current.settings.class.digest_generation);
         self.change(|state| {
             state.restart(at, start, &ledger);
+            state.pending.restore(Carried::take(&mut state.carried, at.next));
             // Where that generation began is not known.
             state.observe_digest_generation(generation, Position(0));
         });
@@ -58,6 +64,23 @@ impl Backpressure for Subscriptions {
 
     fn wants_rebuild(&self) -> bool {
         self.state().wants_rebuild()
+    }
+
+    fn missing(&self) -> Option<Range<Position>> {
+        let state = self.state();
+        let missing = state.own().filter_map(|(name, active)| state.pending.missing(name, active.cursor));
+        missing.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))
+    }
+
+    fn save_pending(&self, out: &mut PartWriter) -> Result<(), SnapshotError> {
+        let pending = self.state().pending.events();
+        carried::write(Queue::Subscriptions, &pending, out)
+    }
+
+    fn load_pending(&self, position: Position, part: PartReader) -> Result<(), SnapshotError> {
+        let carried = Carried::read(Queue::Subscriptions, position, part)?;
+        self.change(|state| state.carried = Some(carried));
+        Ok(())
     }
 
     fn delays_snapshot(&self, last: Position, _settings: &Settings) -> bool {

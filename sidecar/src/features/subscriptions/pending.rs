@@ -1,6 +1,7 @@
 //! The selected events that this replica has and the log does not, with the digests that confirm them. No I/O.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use decree_wire::position::Position;
 
@@ -70,6 +71,20 @@ impl Pending {
         }
     }
 
+    /// Every event, with the name of its subscription.
+    pub(super) fn events(&self) -> Vec<(String, Event)> {
+        let named = self.queues.iter().flat_map(|(name, queue)| std::iter::repeat(name).zip(&queue.events));
+        named.map(|(name, event)| (name.clone(), event.clone())).collect()
+    }
+
+    /// Adds the [`Self::events`] of the agent that took a resync's snapshot.
+    pub(super) fn restore(&mut self, events: Vec<(String, Event)>) {
+        for (name, event) in events {
+            self.last_command = self.last_command.max(Some(event.at.cause));
+            self.push(&name, event);
+        }
+    }
+
     /// Leaves the events of the command at `position` to an agent that delivered it only once.
     pub(super) fn defer(&mut self, name: &str, position: Position) {
         if let Some(queue) = self.queues.get_mut(name) {
@@ -132,6 +147,13 @@ impl Pending {
     /// Whether events right after `cursor` may be missing here.
     pub(super) fn lacks(&self, name: &str, cursor: Cursor) -> bool {
         cursor.cause < self.start || self.queues.get(name).is_none_or(|queue| cursor < queue.discarded)
+    }
+
+    /// The commands from `cursor` on whose events may be missing here.
+    pub(super) fn missing(&self, name: &str, cursor: Cursor) -> Option<Range<Position>> {
+        let is_complete_from_start = self.queues.get(name).is_some_and(|queue| cursor >= queue.discarded);
+        let end = if is_complete_from_start { self.start } else { self.next };
+        self.lacks(name, cursor).then_some(cursor.cause..end)
     }
 
     /// Whether `cursor` has passed every command that this replica has applied.

@@ -13,10 +13,12 @@ use super::AgentFacts;
 use super::pending::Pending;
 use super::quorum::Quorum;
 use super::selection::CommandEvents;
+use crate::features::events::carried::Carried;
 use crate::features::events::outbox::AppliedCommand;
 use crate::features::events::records::Origin;
 use crate::protocol::note::{Ballot, DigestVote, Note};
 use crate::protocol::subscriptions::ledger::{ActiveSubscription, Ledger};
+use crate::protocol::subscriptions::record::Event;
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
@@ -28,6 +30,7 @@ pub(crate) struct State {
     /// The ledger at the replica's position.
     applied: Ledger,
     pub(crate) pending: Pending,
+    pub(super) carried: Option<Carried<(String, Event)>>,
     pub(super) quorum: Quorum,
     /// The highest digest generation that either reader has seen, and the entry that began it.
     digest_generation: u64,
@@ -154,12 +157,10 @@ impl State {
     /// The position before which this agent may append its events. `None` until it has found the other agents.
     ///
     /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
-    /// their queues first, so a long queue needs no majority up to a reset. Nor does an agent that a resync has chosen.
+    /// their queues first, so a long queue needs no majority up to a reset.
     pub(super) fn confirmed(&self, facts: AgentFacts) -> Option<Position> {
         let agreed = self.quorum.confirmed(self.pending.next, facts.is_disputed)?;
-        if facts.is_chosen {
-            Some(self.pending.next)
-        } else if self.pending.has_backlog() {
+        if self.pending.has_backlog() {
             Some(agreed.max(self.digests_reset_at.min(self.pending.next)))
         } else {
             Some(agreed)

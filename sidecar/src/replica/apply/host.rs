@@ -34,6 +34,17 @@ impl<'a> ReplicaHost<'a> {
         Self { context, pipeline, halts, stop }
     }
 
+    /// An application that has received no command counts as empty. Once it provides an origin, its state is unique, so
+    /// its restart must be noticed.
+    fn record_instance(&mut self) -> Result<(), Error> {
+        let Pipeline { dispatcher, checkpointer, .. } = &mut *self.pipeline;
+        let instance =
+            dispatcher.connected().ok_or_else(|| Error::failed("the application is not connected"))?;
+        checkpointer.set_instance(instance.clone()).map_err(Error::failed)?;
+        dispatcher.report.set_instance(Some(instance));
+        Ok(())
+    }
+
     fn round(&mut self) -> Result<Round<'_>, Error> {
         Round::at_checkpoint(self.context, self.pipeline)
             .ok_or_else(|| Error::failed("the replica has processed no entry"))
@@ -106,13 +117,7 @@ impl Incoming for ReplicaHost<'_> {
     }
 
     async fn save_origin(&mut self, key: SnapshotKey) -> Result<(), Error> {
-        // An application that has received no command counts as empty. This one's state is now unique, so its restart
-        // must be noticed.
-        let Pipeline { dispatcher, checkpointer, .. } = &mut *self.pipeline;
-        let instance =
-            dispatcher.connected().ok_or_else(|| Error::failed("the application is not connected"))?;
-        checkpointer.set_instance(instance.clone()).map_err(Error::failed)?;
-        dispatcher.report.set_instance(Some(instance));
+        self.record_instance()?;
         self.round()?.save(key, None).await
     }
 
@@ -159,6 +164,10 @@ impl Outgoing for ReplicaHost<'_> {
     }
 
     async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error> {
+        if self.context.admission.is_chosen() {
+            self.wait_for_application().await.map_err(|_| Error::failed("the application restarted"))?;
+            self.record_instance()?;
+        }
         self.round()?.save(key, Some(vote)).await
     }
 

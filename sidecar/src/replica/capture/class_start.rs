@@ -62,7 +62,7 @@ pub(crate) async fn store_values(
     let position = values.position();
     let id = SnapshotId::new(class.to_owned(), lineage.epoch_of(position).clone(), position);
     let content = serde_json::to_vec(values).map_err(SnapshotError::failed)?;
-    let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), appended_by: None };
+    let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), ..LoggedEvents::default() };
     // Whoever starts from the snapshot never reads the entry that has enabled handovers or a shared first start.
     let extensions = values.settings.classes.get(class).map(|class| &class.extensions);
     let revisions = extensions.filter(|class| class.handover || class.awaits_origin).map(|class| {

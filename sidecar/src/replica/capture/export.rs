@@ -29,7 +29,7 @@ use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::{StoredCalls, StoredCommand};
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::LoggedEvents;
-use crate::snapshot::part::PartWriter;
+use crate::snapshot::part::{Part, PartWriter};
 use crate::util::ambient::block_on;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
@@ -47,6 +47,8 @@ pub(crate) struct ReplicaExport {
     pub(crate) swept: Position,
     /// Set for an origin, which is useless in a log that ends before this entry of its handover.
     pub(crate) needs_log_until: Option<Position>,
+    /// See [`LoggedEvents::pending`].
+    pub(crate) pending: Option<Part>,
     pub(crate) role: Role,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) queues: Queues,
@@ -76,12 +78,13 @@ impl Export for ReplicaExport {
     fn logged_events(&self) -> LoggedEvents {
         let ledger = &self.values.subscriptions;
         let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
-        let appended_by = match self.needs_log_until {
-            Some(position) => Some(Place { log: self.role.lineage.epoch_of(position).clone(), position }),
-            None if is_source => self.queues.appended_by(),
-            None => None,
-        };
-        LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
+        let of_handover = self
+            .needs_log_until
+            .map(|position| Place { log: self.role.lineage.epoch_of(position).clone(), position });
+        let has_own_events = is_source && (of_handover.is_none() || self.pending.is_some());
+        let of_queues = if has_own_events { self.queues.appended_by() } else { None };
+        let appended_by = of_handover.into_iter().chain(of_queues).max_by_key(|place| place.position);
+        LoggedEvents { unsent_from: ledger.unsent_from(), appended_by, pending: self.pending.clone() }
     }
 
     fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {

@@ -100,9 +100,17 @@ impl Handle {
 
     /// Whether a command at one of these processed positions was delivered, or that is no longer known.
     pub(crate) fn may_have_delivered(&self, positions: Range<Position>) -> bool {
-        let is_delivered = |position| self.state.journal.is_in_window(Position(position)).unwrap_or(true);
-        positions.start < self.state.status.waiters.watermarks().floor
-            || (positions.start.0..positions.end.0).any(is_delivered)
+        self.state.may_have_delivered(positions)
+    }
+
+    /// Whether only a replay could produce some of the events that have not left yet.
+    pub(crate) fn lacks_pending_events(&self) -> bool {
+        self.queues.missing().any(|positions| self.may_have_delivered(positions))
+    }
+
+    /// Whether the replica waits until some of its events have left.
+    pub(crate) fn has_full_queue(&self) -> bool {
+        self.queues.is_any_full()
     }
 
     async fn wait(&self, position: Position, until: Until) -> Result<Resolution, Error> {

@@ -375,7 +375,7 @@ async fn a_lookup_on_a_slow_disk_does_not_block_other_tasks() {
         let _ = released.recv_timeout(Duration::from_secs(60));
     });
     is_slow.wait();
-    let handle = Handle::new(state);
+    let handle = Handle::new(state, Default::default());
     let known = handle.known(&identity);
     tokio::pin!(known);
     let mut others = 0;

@@ -84,6 +84,16 @@ pub(crate) trait RestoreRules {
         true
     }
 
+    /// Whether any other snapshot, or a replay of the whole log, is to be preferred.
+    fn is_last_resort(&self, _manifest: &Manifest) -> bool {
+        false
+    }
+
+    /// Whether a resync depends on this restore of the snapshot. Any failure then aborts that, and is not waited out.
+    fn is_on_trial(&self, _manifest: &Manifest) -> bool {
+        false
+    }
+
     /// Whether another revision took the snapshot. It may export the same state differently.
     fn is_foreign(&self, _manifest: &Manifest) -> bool {
         false

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::document::snapshots::Source;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::http::state::{StateHeaders, load_instruction};
@@ -30,6 +30,8 @@ use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::staging::Staging;
 
 const STATE_CHECK_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The failed state checks after which a resync is aborted. Its class is paused meanwhile.
+const MAX_TRIAL_CHECKS: u32 = 3;
 
 /// Why loading stopped.
 pub(super) enum Interrupted {
@@ -99,6 +101,13 @@ impl Installation<'_> {
     pub(super) async fn load(&mut self, values: &Arc<Values>) -> Result<(), Interrupted> {
         let manifest = &self.snapshot.manifest;
         let started = Instant::now();
+        if let Some(part) = manifest.events.pending.clone() {
+            let queues = self.context.queues.clone();
+            let staging = self.staging.clone();
+            queues.set_log(&self.context.config.class, self.lineage);
+            let position = manifest.id.position;
+            blocking(move || queues.load_pending(position, &staging, &part)).await?;
+        }
         let import = {
             let state = self.context.state.clone();
             let values = values.clone();
@@ -228,7 +237,7 @@ impl Installation<'_> {
     }
 
     /// Records a contradiction if the application's state does not have the snapshot's hash. Waits for as long as the
-    /// state cannot be requested.
+    /// state cannot be requested. In the trial of a resync, either is an error instead.
     pub(super) async fn check_state(&mut self, values: &Values) -> Result<(), Halt> {
         let Pipeline { dispatcher, checks, .. } = &mut *self.pipeline;
         let Some(expected) = &values.state_hash else { return Ok(()) };
@@ -236,22 +245,41 @@ impl Installation<'_> {
         if is_contradicted || self.context.admission.is_foreign(&self.snapshot.manifest) {
             return Ok(());
         }
+        let is_trial = self.context.admission.is_on_trial(&self.snapshot.manifest);
+        let mut failures = 0;
         while checks.state.path().as_ref() == Some(&expected.path)
             && !checks.replay.is_accepted(expected.position)
         {
-            dispatcher.wait_for_instance(self.stop).await?;
+            let admission = &self.context.admission;
+            let aborted = async {
+                while !admission.is_interrupted() {
+                    sleep(STATE_CHECK_RETRY_DELAY).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = aborted, if is_trial => return Err(Halt::Handover),
+                instance = dispatcher.wait_for_instance(self.stop) => instance?,
+            };
             checks.state.delivering();
             let hashing = hash_state(self.context, dispatcher, checks, expected.position);
             let hashed = self.stop.run_until_cancelled(hashing).await;
             match hashed.ok_or(Halt::Stopped)? {
                 Ok(Some(found)) if found.path == expected.path && found.hash != expected.hash => {
                     let what = diagnosis::state_differs_after_restore(expected);
+                    if is_trial {
+                        return Err(Halt::Wait(diagnosis::resync_check_failed(&what)));
+                    }
                     let contradiction = Contradiction { position: expected.position, what };
                     return Ok(checks.replay.add_contradiction(contradiction)?);
                 }
                 Ok(_) => break,
+                Err(why) if is_trial && failures + 1 == MAX_TRIAL_CHECKS => {
+                    return Err(Halt::Wait(diagnosis::state_check_failed(&why)));
+                }
                 Err(why) => self.halts.set_waiting(Some(diagnosis::state_check_failed(&why))),
             }
+            failures += u32::from(is_trial);
             self.context.check_instance()?;
             sleep_or_stop(self.stop, STATE_CHECK_RETRY_DELAY).await?;
         }

@@ -202,7 +202,7 @@ async fn unsent_events_bound_every_trim_and_do_not_hide_the_oldest_snapshot() {
     let agent = Agent::with_snapshots(&[]).await;
     let unsent_from = Some(Position(4));
     for last in [10, 20] {
-        let events = LoggedEvents { unsent_from, appended_by: None };
+        let events = LoggedEvents { unsent_from, ..LoggedEvents::default() };
         agent.publish(Replica { last, events, ..Replica::default() }, 0).await.unwrap();
     }
     let snapshots = &agent.snapshots;
@@ -225,6 +225,7 @@ async fn a_recovery_that_loses_a_snapshots_events_falls_back_to_the_one_before()
     let agent = Agent::with_snapshots(&[10]).await;
     let log = agent.log.incarnation().await.unwrap();
     let events = LoggedEvents {
+        pending: None,
         unsent_from: None,
         appended_by: Some(Place { log: log.clone(), position: Position(25) }),
     };

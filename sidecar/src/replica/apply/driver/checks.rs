@@ -37,6 +37,10 @@ impl Driver<'_> {
     /// Waits until the features' queues can take more outcomes.
     pub(super) async fn wait_for_queues(&mut self) -> Result<(), Halt> {
         while self.context.queues.is_any_full() {
+            // The queues of an agent that a resync has retired never drain.
+            if self.context.admission.is_interrupted() {
+                return Err(Halt::Handover);
+            }
             self.context.check_instance()?;
             self.check_outcomes_needed()?;
             sleep_or_stop(self.stop, QUEUE_POLL_INTERVAL).await?;
