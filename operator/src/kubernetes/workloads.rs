@@ -112,7 +112,7 @@ impl Workloads {
         if updates_none { updated.or(with(status.current_revision.as_ref())) } else { updated }
     }
 
-    fn stateful_set(&self, pod: &Pod) -> Option<&StatefulSet> {
+    pub(crate) fn stateful_set(&self, pod: &Pod) -> Option<&StatefulSet> {
         self.stateful_sets.get(controller(&pod.metadata, "StatefulSet")?)
     }
 

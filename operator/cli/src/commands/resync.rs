@@ -2,19 +2,20 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_operator::model::resync::obstacle;
-use decree_wire::position::EngineName;
 use decree_wire::resync::Resync;
 use serde::Serialize;
 
 mod channel;
 mod preview;
+mod progress;
 
 use super::approval::{Confirmation, Wait};
 use crate::client::sidecar::status::Status;
 use crate::client::source::{self, Agent, Engine, Source, Target};
 use crate::util::object_name;
-use crate::util::output::{self, Output};
+use crate::util::output::Output;
 use preview::Preview;
+use progress::Attempt;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -61,8 +62,12 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     if let Some(why) = obstacle(&declared.agent, with_release) {
         bail!(why);
     }
+    if with_release && let Some(why) = Box::pin(channel::release_obstacle(&source, &chosen.name)).await {
+        bail!(why);
+    }
     let request = request(&chosen.name, status, with_release)?;
-    let preview = Box::pin(Preview::read(&engine, chosen, class)).await?;
+    let preview = Box::pin(Preview::read(&engine, chosen, class, with_release)).await?;
+    preview.check_verifier()?;
     let mut report = Report { request: request.to_string(), preview, position: None };
     if options.dry_run {
         let how = channel::describe(&source, &request);
@@ -73,15 +78,14 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     }
 
     let consequence = format!(
-        "{}\nThe other pods of class {class} discard their state and restart. This cannot be undone.",
+        "{}\nIf the resync succeeds, the other pods of class {class} lose their state. This cannot be undone.",
         report.preview.describe()
     );
     options.confirmation.prompt(&consequence, &format!("Keep the state of {}?", chosen.name))?;
-    Box::pin(channel::send(&source, &name, &request)).await?;
+    let attempt = Attempt { source: &source, name: &name, request: &request, wait: &options.wait };
+    Box::pin(attempt.start()).await?;
     if !with_release || declared.has_pending_release {
-        let mut shown = None;
-        let completed = async || progress(&source, &name, &request, &mut shown).await;
-        report.position = Some(options.wait.until("the class to take that state", completed).await?);
+        report.position = Some(Box::pin(attempt.finish()).await?);
     }
     options.output.print(&report, |report| match report.position {
         Some(position) => {
@@ -112,6 +116,9 @@ fn request(pod: &str, status: &Status, with_release: bool) -> Result<Resync> {
     if let Some(position) = status.blocked_at() {
         bail!("{pod} is blocked at position {position}. Skip that command first, or choose another pod.");
     }
+    if let Some(obstacle) = &status.resync_obstacle {
+        bail!("{pod} {obstacle}. Choose another pod, or see ResyncRefused in the troubleshooting guide.");
+    }
     let mut request = Resync::default();
     request.pod = pod.to_owned();
     request.uid.clone_from(&status.uid);
@@ -121,43 +128,4 @@ fn request(pod: &str, status: &Status, with_release: bool) -> Result<Resync> {
     request.activation = status.rollout.as_ref().map_or(0, |report| report.active.number);
     request.with_release = with_release;
     Ok(request)
-}
-
-/// The position of the resync, once it has completed. Fails if it never can. `shown` is the last printed failure.
-async fn progress(
-    source: &Source,
-    name: &EngineName,
-    request: &Resync,
-    shown: &mut Option<String>,
-) -> Result<Option<u64>> {
-    let engine = source.engine(name).await?;
-    let statuses = || engine.agents.iter().flat_map(|agent| &agent.status);
-    let reports = || statuses().filter_map(|status| status.rollout.as_ref());
-    if let Some(done) =
-        reports().filter_map(|report| report.resynced.as_ref()).find(|done| done.request == *request)
-    {
-        return Ok(Some(done.position.0));
-    }
-    let failures = reports().filter_map(|report| report.resync_failure.as_ref());
-    let failure = failures.filter(|failure| failure.request == *request).max_by_key(|failure| failure.count);
-    if let Some(failure) = failure
-        && shown.replace(failure.why.clone()).as_ref() != Some(&failure.why)
-    {
-        output::note(&format!("No success yet: {}.", failure.why));
-    }
-    // After a release, the chosen pod may be replaced before any other reports the result.
-    let is_open = reports().any(|report| report.chosen.is_some());
-    let chosen =
-        engine.agents.iter().find(|agent| agent.name == request.pod).map(|agent| agent.status.as_ref());
-    let has_lost_state = match chosen {
-        Some(Ok(status)) => status.has_restarted_since(request),
-        Some(Err(_)) => false,
-        None => true,
-    };
-    ensure!(
-        is_open || !has_lost_state,
-        "the application in {} has restarted since the request. Choose a pod again.",
-        request.pod
-    );
-    Ok(None)
 }

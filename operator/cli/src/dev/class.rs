@@ -4,6 +4,7 @@ use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use decree_wire::position::Position;
 use decree_wire::resync::Resync;
 use decree_wire::rollout::RolloutReport;
 use tokio::sync::watch;
@@ -104,10 +105,20 @@ pub(super) fn latest_report(statuses: &[Option<Status>]) -> Option<&RolloutRepor
     statuses.iter().flatten().flat_map(|status| &status.rollout).max_by_key(|report| report.changed)
 }
 
+/// The position of the class's last resync.
+pub(super) fn last_resync(statuses: &[Option<Status>]) -> Option<Position> {
+    Some(latest_report(statuses)?.resynced.as_ref()?.position)
+}
+
 /// A retired agent reports that it is ready, and one that lags does not know yet that it is retired.
 fn exclude_inactive(statuses: &mut [Option<Status>]) {
     let latest = latest_report(statuses).map_or(0, |report| report.active.number);
+    let resynced = last_resync(statuses);
     for status in statuses.iter_mut().flatten() {
+        // A rebuilt agent reports its last check until it has made another.
+        if let Some(replica) = &mut status.replica {
+            replica.state_check.take_if(|check| Some(check.position) <= resynced);
+        }
         if !status.is_active() || status.rollout.as_ref().is_some_and(|report| report.active.number < latest)
         {
             status.ready = false;

@@ -8,10 +8,11 @@
 //!
 //! `replayed` repeats the comparison of commands and state with fresh copies.
 
+use futures::FutureExt;
 use tokio::sync::watch;
 
 use super::agent::Agent;
-use super::class::Statuses;
+use super::class::{Statuses, last_resync};
 use super::configuration::Launch;
 
 mod advice;
@@ -41,7 +42,30 @@ pub(super) async fn run(
     tokio::join!(
         commands::run(agents, launch, statuses.clone(), &reports),
         reads::run(agents, class, queue, statuses.clone(), &reports),
-        state::run(agents, class, statuses.clone(), &reports),
+        compare_states(agents, launch, statuses.clone(), &reports),
     );
     std::future::pending().await
+}
+
+/// Compares the state checks. After each resync, it starts over, and lets every kind of difference be reported again.
+async fn compare_states(
+    agents: &[Agent],
+    launch: &Launch,
+    mut statuses: watch::Receiver<Statuses>,
+    reports: &Reports,
+) {
+    let mut known = last_resync(&statuses.borrow());
+    loop {
+        let comparison = state::run(agents, &launch.settings, statuses.clone(), reports);
+        let resync = async { last_resync(&statuses.wait_for(|all| last_resync(all) > known).await.ok()?) };
+        let resynced = tokio::select! {
+            resynced = resync => resynced,
+            never = comparison.then(|()| std::future::pending()) => never,
+        };
+        if resynced.is_none() {
+            return;
+        }
+        known = resynced;
+        reports.forget_differences();
+    }
 }

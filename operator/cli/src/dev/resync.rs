@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use decree_crds::DecisionEngineSpec;
 use decree_operator::model::extensions::state_sharing;
 use decree_wire::resync::{Resync, Resynced};
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::class::{Class, latest_report};
@@ -19,9 +20,17 @@ use crate::util::input::read_json;
 const REQUEST_FILE: &str = "resync.json";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Leaves `request` for the `decree dev` that runs in the state directory `root`.
-pub(crate) fn request(root: &Path, request: &Resync) -> Result<()> {
-    write(root, REQUEST_FILE, request).with_context(|| format!("cannot write to {}", root.display()))
+/// What `decree resync` asks for.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Message {
+    Withdrawal { withdraw: Resync },
+    Request(Resync),
+}
+
+/// Leaves `message` for the `decree dev` that runs in the state directory `root`.
+pub(crate) fn send(root: &Path, message: &Message) -> Result<()> {
+    write(root, REQUEST_FILE, message).with_context(|| format!("cannot write to {}", root.display()))
 }
 
 /// Runs until dropped.
@@ -40,7 +49,7 @@ pub(super) async fn run(
             announce(&format!("cannot resync: {error:#}"));
         }
         for class in classes {
-            report_completion(class);
+            is_advised &= !report_completion(class);
             if let Err(error) = withdraw_outdated(class, configuration) {
                 announce(&format!("{error:#}"));
             }
@@ -60,9 +69,12 @@ fn take_request(
     spec: &DecisionEngineSpec,
     configuration: &Configuration,
 ) -> Result<()> {
-    let Some(request) = read_json::<Resync>(file).transpose() else { return Ok(()) };
+    let Some(message) = read_json::<Message>(file).transpose() else { return Ok(()) };
     std::fs::remove_file(file)?;
-    let request = request?;
+    let request = match message? {
+        Message::Request(request) => request,
+        Message::Withdrawal { withdraw: request } => return withdraw(&request, classes, configuration),
+    };
     let pod = &request.pod;
     let has_pod = |class: &Class<'_>| class.agents.iter().any(|agent| agent.name == *pod);
     let found = classes.iter().zip(&spec.agents).find(|(class, _)| has_pod(class));
@@ -76,14 +88,26 @@ fn take_request(
     Ok(())
 }
 
-fn report_completion(class: &Class<'_>) {
+fn withdraw(request: &Resync, classes: &[Class<'_>], configuration: &Configuration) -> Result<()> {
+    for class in classes {
+        if class.resync.borrow_mut().take_if(|pending| pending == request).is_some() {
+            class.announce(&format!("the resync from {} has failed, and is withdrawn", request.pod));
+            configuration.set_sharing(class.launch, class.agents, None)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the requested resync has just completed.
+fn report_completion(class: &Class<'_>) -> bool {
     let statuses = class.statuses.borrow();
     let Some(Resynced { request, position, .. }) =
         latest_report(&statuses).and_then(|report| report.resynced.as_ref())
     else {
-        return;
+        return false;
     };
-    if class.resync.borrow_mut().take_if(|pending| pending == request).is_some() {
+    let has_completed = class.resync.borrow_mut().take_if(|pending| pending == request).is_some();
+    if has_completed {
         class.announce(&format!(
             "every copy continues from the state of {} at position {position}",
             request.pod
@@ -92,11 +116,16 @@ fn report_completion(class: &Class<'_>) {
             agent.diverged_at.set(None);
         }
     }
+    has_completed
 }
 
 /// Withdraws a request whose state is gone, because it would make every handover fail.
 fn withdraw_outdated(class: &Class<'_>, configuration: &Configuration) -> Result<()> {
     let statuses = class.statuses.borrow();
+    // Once its snapshot is stored, a resync can succeed without the chosen copy.
+    if latest_report(&statuses).is_some_and(|report| report.chosen.is_some()) {
+        return Ok(());
+    }
     let is_outdated = |request: &mut Resync| {
         let mut chosen =
             class.agents.iter().zip(statuses.iter()).filter(|(agent, _)| agent.name == request.pod);

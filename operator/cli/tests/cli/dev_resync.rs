@@ -1,14 +1,17 @@
 //! The ways in which one copy's state becomes that of all: a shared first start, a migration, and `decree resync`.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tiny_http::{Response, Server};
 
-use crate::session::{Session, until};
-use crate::support::{assert_succeeds, run, start, take_snapshot, write_manifest};
-use crate::wait::{wait_first_revision, wait_output};
+use crate::session::{Agent, Session, until};
+use crate::support::{assert_succeeds, client, run, start, take_snapshot, write_manifest};
+use crate::wait::{wait_first_revision, wait_for, wait_output};
 
 const ACCOUNTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/accounts.py");
 const STATE_DIR: &str = "--state-dir=state";
@@ -29,6 +32,29 @@ impl Project {
         write_manifest(project.path(), &engine.to_string());
         project.edit("first");
         project
+    }
+
+    /// Changes the engine's spec.
+    fn configure(&self, change: impl FnOnce(&mut Value)) {
+        let manifest = std::fs::read(self.path().join("engine.yaml")).unwrap();
+        let mut engine: Value = serde_json::from_slice(&manifest).unwrap();
+        change(&mut engine["spec"]);
+        write_manifest(self.path(), &engine.to_string());
+    }
+
+    /// Sends the class's events to a new endpoint.
+    fn subscribe(&self) -> Endpoint {
+        let endpoint = Endpoint::start();
+        self.configure(|spec| {
+            spec["upstreams"] = json!([{"name": "hook", "url": endpoint.url}]);
+            spec["subscriptions"] =
+                json!([{"name": "out", "from": {"class": "bank"}, "to": {"upstream": "hook", "path": "/"}}]);
+        });
+        endpoint
+    }
+
+    fn resync_from(&self, pod: &str) {
+        assert_succeeds(self.path(), &["resync", STATE_DIR, "--from", pod, "--yes"]);
     }
 
     fn path(&self) -> &Path {
@@ -55,6 +81,54 @@ impl Project {
         let (code, out, error) = run(self.path(), &[&["resync", STATE_DIR], flags].concat());
         (code, out + &error)
     }
+}
+
+/// A webhook that keeps the body of each event.
+struct Endpoint {
+    server: Arc<Server>,
+    url: String,
+    received: Arc<Mutex<Vec<Value>>>,
+}
+
+impl Endpoint {
+    fn start() -> Self {
+        let server = Arc::new(Server::http("127.0.0.1:0").unwrap());
+        let url = format!("http://{}", server.server_addr());
+        let endpoint = Self { server: Arc::clone(&server), url, received: Arc::default() };
+        let received = Arc::clone(&endpoint.received);
+        std::thread::spawn(move || {
+            for mut request in server.incoming_requests() {
+                received.lock().extend(serde_json::from_reader::<_, Value>(request.as_reader()));
+                let _ = request.respond(Response::empty(200));
+            }
+        });
+        endpoint
+    }
+
+    /// Waits for an event for each account in `state`, and allows no other. A change of the sender may repeat one.
+    fn expect(&self, state: &Value) {
+        let accounts = state["accounts"].as_array().unwrap();
+        wait_for("the events", || Ok(accounts.iter().all(|account| self.received.lock().contains(account))));
+        let received = self.received.lock();
+        assert!(received.iter().all(|event| accounts.contains(event)), "{received:?}");
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        self.server.unblock();
+    }
+}
+
+fn agent(session: &Session, index: usize) -> Agent {
+    session.agents().unwrap().remove(index)
+}
+
+/// Kills one of an agent's processes, and waits for its successor.
+fn restart(session: &Session, index: usize, pid: fn(&Agent) -> Option<i32>) {
+    let old = pid(&agent(session, index)).unwrap();
+    kill_process(Pid::from_raw(old).unwrap(), Signal::KILL).unwrap();
+    wait_for("a restart", || Ok(pid(&session.agents()?[index]).is_some_and(|new| new != old)));
 }
 
 fn http() -> Value {
@@ -138,7 +212,7 @@ fn a_resync_shows_what_it_contradicts_and_gives_every_copy_the_chosen_state() {
     assert!(project.resync(&["--from", "nobody"]).1.contains("Choose one of: agent-0, agent-1, agent-2"));
     assert!(project.resync(&["--from", &other, "--with-release"]).1.contains("rollout.strategy Handover"));
 
-    assert_succeeds(project.path(), &["resync", STATE_DIR, "--from", &other, "--yes"]);
+    project.resync_from(&other);
     assert_eq!(common_state(&session), chosen);
     for _ in 0..3 {
         assert_eq!(open(&session, "random"), chosen["accounts"][1], "a retry gets the chosen outcome");
@@ -162,6 +236,7 @@ fn a_resync_shows_what_it_contradicts_and_gives_every_copy_the_chosen_state() {
 #[test]
 fn a_release_takes_the_chosen_state_of_copies_that_all_differ() {
     let project = Project::new(volume(), "Handover");
+    let endpoint = project.subscribe();
     let session = project.start();
     diverge(&session);
     let chosen = session.agents().unwrap()[2].get("/state").unwrap();
@@ -169,6 +244,108 @@ fn a_release_takes_the_chosen_state_of_copies_that_all_differ() {
     wait_output(&session, "the next revision takes the state of agent-2");
     project.release(&session, "fixed");
     assert_eq!(common_state(&session), chosen);
+    endpoint.expect(&chosen);
+}
+
+#[test]
+fn the_chosen_copy_restarts_from_the_snapshot_too_and_a_later_divergence_is_reported() {
+    let project = Project::new(volume(), "Handover");
+    let session = project.start();
+    diverge(&session);
+    wait_output(&session, "DIVERGED");
+    let chosen = agent(&session, 1).get("/state").unwrap();
+    project.resync_from("agent-1");
+    assert_eq!(common_state(&session), chosen);
+    for agent in session.agents().unwrap() {
+        assert_eq!(agent.get("/visits").unwrap(), 0, "{} has kept what the snapshot lacks", agent.name);
+    }
+
+    let earlier = session.output().len();
+    session.write("POST", "/accounts", "again", "random").unwrap();
+    for text in ["DIVERGED", "run: decree resync"] {
+        wait_for(text, || Ok(session.output()[earlier..].contains(text)));
+    }
+}
+
+#[test]
+fn a_restart_after_a_resync_without_commands_restores_the_chosen_state() {
+    for replicas in ["--replicas=3", "--replicas=1"] {
+        let project = Project::new(http(), "Replay");
+        project.configure(|spec| spec["agents"][0]["rollout"] = json!({}));
+        let session = start(project.path(), &["-f=engine.yaml", replicas, "--", "python3", ACCOUNTS, "code"]);
+        let chosen = agent(&session, 0).get("/state").unwrap();
+        project.resync_from("agent-0");
+        restart(&session, 0, |agent| agent.application_pid);
+        wait_for("the chosen state", || Ok(common_state(&session) == chosen));
+    }
+}
+
+#[test]
+fn a_snapshot_that_cannot_be_loaded_aborts_the_resync_and_no_event_leaves_until_one_succeeds() {
+    let project = Project::new(http(), "Replay");
+    let endpoint = project.subscribe();
+    let session = project.start();
+    diverge(&session);
+    let states = || [0, 1].map(|index| agent(&session, index).get("/state").unwrap());
+    let before = states();
+    project.edit("broken");
+    let (code, text) = project.resync(&["--from=agent-0", "--yes"]);
+    assert!(code == 1 && text.contains("agent-2 discards its state") && text.contains("413"), "{text}");
+    session.settled().unwrap();
+    assert_eq!(states(), before);
+    open(&session, "ann");
+    assert!(endpoint.received.lock().is_empty());
+
+    project.edit("first");
+    project.resync_from("agent-0");
+    let repaired = common_state(&session);
+    assert_eq!(repaired["accounts"][0], before[0]["accounts"][0]);
+    endpoint.expect(&repaired);
+}
+
+#[test]
+fn a_snapshot_that_fails_the_state_check_aborts_the_resync() {
+    let project = Project::new(http(), "Replay");
+    project.configure(|spec| spec["agents"][0]["app"]["stateCheck"] = json!({"path": "/visits"}));
+    let session = project.start();
+    open(&session, "ann");
+    let (code, text) = project.resync(&["--from=agent-0", "--yes"]);
+    assert!(code == 1 && text.contains("the response to GET /visits differs"), "{text}");
+    open(&session, "bob");
+    assert_eq!(common_state(&session)["accounts"], json!([{"name": "ann"}, {"name": "bob"}]));
+}
+
+#[test]
+fn no_copy_restores_the_snapshot_of_an_aborted_resync() {
+    let project = Project::new(http(), "Handover");
+    let session = project.start();
+    open(&session, "ann");
+    let right = common_state(&session);
+    client().post(format!("http://{}/accounts", agent(&session, 0).application)).send("bypass").unwrap();
+    assert_succeeds(project.path(), &["resync", STATE_DIR, "--from=agent-0", "--with-release", "--yes"]);
+    wait_output(&session, "the next revision takes the state of agent-0");
+    project.edit("broken");
+    kill_process(Pid::from_child(&session.process), Signal::HUP).unwrap();
+    wait_output(&session, "did not take over");
+
+    project.edit("first");
+    restart(&session, 0, |agent| agent.application_pid);
+    wait_for("the state of the majority", || Ok(agent(&session, 0).get("/state")? == right));
+}
+
+#[test]
+fn a_copy_whose_sidecar_has_lost_its_waiting_events_is_refused_without_a_pause() {
+    let project = Project::new(http(), "Replay");
+    let _endpoint = project.subscribe();
+    let session = project.start();
+    diverge(&session);
+    restart(&session, 0, |agent| agent.sidecar_pid);
+    session.settled().unwrap();
+    let last_change = || agent(&session, 0).status().unwrap()["rollout"]["changed"].as_u64().unwrap();
+    let before = last_change();
+    let (code, text) = project.resync(&["--from=agent-0", "--yes"]);
+    assert!(code == 1 && text.contains("agent-0 lacks events"), "{text}");
+    assert_eq!(last_change(), before);
 }
 
 #[test]

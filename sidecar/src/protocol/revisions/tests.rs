@@ -88,6 +88,7 @@ fn a_final_snapshot_leaves_the_revision_active() {
     assert_eq!((class.0.final_snapshot, class.0.open), (Some(BEGIN), None));
 }
 
+/// A resync as it was begun below level 20.
 fn resync(after: u64, revision: Option<&str>, request: &str) -> HandoverNote {
     let resync = Some(request.parse().unwrap());
     let request = Request { revision: revision.map(String::from), voters: 1, resync, ..Request::default() };
@@ -110,6 +111,42 @@ fn only_the_chosen_agent_votes_in_a_resync_and_its_request_counts_once() {
     assert!(done.admits("any revision"));
     class.append("b", resync(done.changed.0, None, "b/uid/1/0"));
     assert_eq!(class.0, done);
+}
+
+/// A class in which pod `b` has stopped for a resync that pod `verifier` began.
+fn tentative_resync(revision: Option<&str>) -> Class {
+    let mut class = Class(Revisions { is_enabled: true, ..Revisions::default() }, BEGIN.0);
+    let request = Request { revision: revision.map(String::from), ..Request::default() };
+    let request = request.with_resync("b/uid/1/0".parse().unwrap());
+    class.append("verifier", HandoverNote::Begin { after: Position(0), request });
+    class.stop("b", BEGIN.0, "y");
+    class
+}
+
+#[test]
+fn the_snapshot_of_a_resync_counts_only_once_another_agent_has_activated_it() {
+    let mut class = tentative_resync(None);
+    let key = class.0.outgoing_snapshot(BEGIN);
+    class.append("b", activation(BEGIN, BEGIN));
+    class.append("b", HandoverNote::Saved { begin: BEGIN });
+    assert_eq!((class.0.active.number, class.0.final_snapshot, class.0.format()), (0, None, Format::V3));
+    assert_ne!(class.0.snapshot_at(BEGIN), key);
+
+    let mut aborted = Class(class.0.clone(), class.1);
+    aborted.append("verifier", HandoverNote::Abort { begin: BEGIN, why: "why".into() });
+    assert_ne!(aborted.0.snapshot_at(BEGIN), key);
+
+    class.append("verifier", activation(BEGIN, BEGIN));
+    assert_eq!((class.0.active.number, class.0.snapshot_at(BEGIN)), (1, key));
+}
+
+#[test]
+fn with_a_release_only_the_origin_of_the_new_revision_counts() {
+    let mut class = tentative_resync(Some("new"));
+    let key = class.0.outgoing_snapshot(BEGIN);
+    class.append("b", HandoverNote::Saved { begin: BEGIN });
+    class.append("verifier", activation(BEGIN, BEGIN));
+    assert!(SnapshotKey::at(BEGIN) < key && key < class.0.snapshot_at(BEGIN));
 }
 
 #[test]

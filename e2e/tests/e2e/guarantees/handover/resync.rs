@@ -30,6 +30,7 @@ fn a_resync_repairs_the_pods_and_their_subscription_and_a_handover_follows() -> 
         let contradicted = &preview["contradicted"];
         ensure!(contradicted[0]["position"] == position && contradicted[1].is_null(), "{preview}");
         ensure!(contradicted[0]["acknowledgedBy"] == responder.pod, "{preview}");
+        ensure!(preview["verifier"].is_string() && preview["verifier"] != other.pod, "{preview}");
         cli.script(&format!("decree resync {ENGINE} -n shop --from {} --yes", responder.pod))?;
         release.wait_activation(OLD_LIMIT)?;
         release.wait_rolled_out()?;
@@ -67,6 +68,11 @@ fn a_release_carries_the_resync_of_a_volume_that_the_first_pod_created() -> Resu
             let annotation = format!("decree.dev/resync={value}");
             namespace.kubectl(&["annotate", "decisionengine", ENGINE, "--overwrite", &annotation])
         };
+        let last = format!("{ENGINE}-2");
+        let preview = Cli::new(namespace)?.json(&["resync", ENGINE, "--from", &last, "--dry-run"])?.remove(0);
+        annotate(&format!("{}/release", preview["request"].as_str().context("find the request")?))?;
+        namespace.wait_engine_message(ENGINE, "ResyncRefused", &["replaces its last pod first"], TIMEOUT)?;
+
         let arguments = ["resync", ENGINE, "--from", &responder.pod, "--with-release", "--dry-run"];
         let preview = Cli::new(namespace)?.json(&arguments)?.remove(0);
         let request = preview["request"].as_str().context("find the request")?;

@@ -13,6 +13,12 @@ pub(super) fn describe_handover(barrier: &str) -> Option<String> {
         "rollCall" => "asks which agents are active".into(),
         "present" if fields["isLeaving"] == true => "is active, and is shutting down".into(),
         "present" => "is active".into(),
+        "offer" => match fields["verifier"].as_str() {
+            Some(pod) => format!("asks {pod} to discard its state, and to load that of a resync"),
+            None => "asks which agent can load its state for a resync".into(),
+        },
+        "fitness" if fields == "unfit" => "cannot load a snapshot now".into(),
+        "fitness" => "can load a snapshot".into(),
         "begin" => {
             match (fields["request"]["revision"].as_str(), fields["request"]["resync"]["pod"].as_str()) {
                 (Some(revision), None) => format!("begins a handover to revision {revision}"),

@@ -19,6 +19,9 @@ pub(crate) struct Status {
     pub(crate) uid: String,
     /// Identifies the run of the application.
     pub(crate) instance: Option<u32>,
+    /// Why a resync cannot take the agent's state now, as words that follow the pod's name.
+    #[serde(rename = "resyncObstacle")]
+    pub(crate) resync_obstacle: Option<String>,
     pub(crate) ready: bool,
     pub(crate) troubles: Vec<Trouble>,
     pub(crate) unready: Vec<Trouble>,
@@ -74,6 +77,7 @@ pub(crate) struct Group {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Replica {
     pub(crate) state: String,
+    pub(crate) application: String,
     pub(crate) position: Option<u64>,
     finished_early: Vec<u64>,
     pub(crate) head: Option<u64>,

@@ -24,7 +24,7 @@ where
 }
 
 /// Applies a merge patch.
-pub(super) async fn merge<K>(cluster: &Cluster, object: &K, changes: Value) -> Result<()>
+pub(crate) async fn merge<K>(cluster: &Cluster, object: &K, changes: Value) -> Result<()>
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {

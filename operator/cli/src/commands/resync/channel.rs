@@ -49,6 +49,21 @@ fn local_spec(root: &Path) -> Result<DecisionEngineSpec> {
         .with_context(|| format!("decree dev is not running in {}", root.display()))
 }
 
+/// Why a release cannot carry a resync from `pod`. If its StatefulSet cannot be read, the operator still checks that.
+#[cfg_attr(decree_quickstart, expect(unused_variables, clippy::unused_async))]
+pub(super) async fn release_obstacle(source: &Source, pod: &str) -> Option<String> {
+    match source {
+        #[cfg(not(decree_quickstart))]
+        Source::Cluster(cluster) => {
+            let (name, _) = pod.rsplit_once('-')?;
+            let sets = cluster.api::<k8s_openapi::api::apps::v1::StatefulSet>(&cluster.namespace);
+            let set = cluster.call(sets.get(name)).await.ok()?;
+            decree_operator::model::resync::release_obstacle(&set, pod)
+        }
+        Source::Dev(_) | Source::Export(_) => None,
+    }
+}
+
 #[cfg_attr(decree_quickstart, expect(unused_variables, clippy::unused_async))]
 pub(super) async fn send(source: &Source, name: &EngineName, request: &Resync) -> Result<()> {
     match source {
@@ -58,7 +73,28 @@ pub(super) async fn send(source: &Source, name: &EngineName, request: &Resync) -
             crate::commands::cluster::patch::annotate(cluster, &engine, labels::RESYNC, &request.to_string())
                 .await
         }
-        Source::Dev(root) => dev::resync::request(root, request),
+        Source::Dev(root) => dev::resync::send(root, &dev::resync::Message::Request(request.clone())),
+        Source::Export(_) => bail!("an export has no running agents"),
+    }
+}
+
+/// Removes `request`, unless another has replaced it.
+#[cfg_attr(decree_quickstart, expect(unused_variables, clippy::unused_async))]
+pub(super) async fn withdraw(source: &Source, name: &EngineName, request: &Resync) -> Result<()> {
+    match source {
+        #[cfg(not(decree_quickstart))]
+        Source::Cluster(cluster) => {
+            let engine = cluster.engine(&name.name).await?;
+            let text = engine.metadata.annotations.as_ref().and_then(|all| all.get(labels::RESYNC));
+            if text.is_none_or(|text| text.parse::<Resync>().as_ref() != Ok(request)) {
+                return Ok(());
+            }
+            let removal = serde_json::json!({"metadata": {"annotations": {labels::RESYNC: null}}});
+            crate::commands::cluster::patch::merge(cluster, &engine, removal).await
+        }
+        Source::Dev(root) => {
+            dev::resync::send(root, &dev::resync::Message::Withdrawal { withdraw: request.clone() })
+        }
         Source::Export(_) => bail!("an export has no running agents"),
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use decree_sidecar::inspect::Query;
 use decree_wire::comparison::AnsweredCommand;
 use decree_wire::position::Position;
+use decree_wire::resync::choose_verifier;
 use serde::Serialize;
 
 use crate::client::source::{Agent, Engine};
@@ -23,6 +24,10 @@ pub(super) struct Preview {
     class: String,
     from: String,
     pods: Vec<Pod>,
+    /// The pod that discards its state to load the snapshot first.
+    verifier: Option<String>,
+    #[serde(skip)]
+    with_release: bool,
     /// The oldest command that the chosen pod remembers. Earlier responses are not compared.
     compared_from: Option<Position>,
     /// Oldest first.
@@ -55,7 +60,12 @@ struct Contradiction {
 }
 
 impl Preview {
-    pub(super) async fn read(engine: &Engine, chosen: &Agent, class: &str) -> Result<Self> {
+    pub(super) async fn read(
+        engine: &Engine,
+        chosen: &Agent,
+        class: &str,
+        with_release: bool,
+    ) -> Result<Self> {
         let kept = chosen.answered().await.with_context(|| format!("cannot query {}", chosen.name))?;
         let kept: BTreeMap<_, _> = kept.into_iter().map(|command| (command.position, command)).collect();
         let mut histories = BTreeMap::new();
@@ -73,11 +83,44 @@ impl Preview {
             found.request = Box::pin(request_at(engine, found.position)).await;
         }
         let compared_from = kept.keys().next().copied();
-        Ok(Self { class: class.into(), from: chosen.name.clone(), pods, compared_from, contradicted })
+        let others = engine.agents.iter().filter(|agent| agent.is_in(class) && agent.name != chosen.name);
+        let verifier =
+            if with_release { None } else { choose_verifier(others.filter_map(fitness)).map(String::from) };
+        Ok(Self {
+            class: class.into(),
+            from: chosen.name.clone(),
+            pods,
+            verifier,
+            with_release,
+            compared_from,
+            contradicted,
+        })
+    }
+
+    /// Fails if the class has other pods, but none of them could load the snapshot.
+    pub(super) fn check_verifier(&self) -> Result<()> {
+        ensure!(
+            self.with_release || self.verifier.is_some() || self.pods.len() == 1,
+            "no other pod has a healthy application that could load the snapshot. Repair one, or add a pod."
+        );
+        Ok(())
     }
 
     pub(super) fn describe(&self) -> String {
-        let Self { class, from, pods, compared_from, contradicted } = self;
+        let from = &self.from;
+        let check = match &self.verifier {
+            Some(pod) => format!(
+                "{pod} discards its state to load and check the snapshot first, even if the resync then fails. \
+                 {from} restarts last."
+            ),
+            None if self.with_release => "The first pod of the new revision loads the snapshot.".into(),
+            None => format!("There is no other pod to check the snapshot, so {from} keeps running."),
+        };
+        format!("{}\n{check}\n", self.describe_differences())
+    }
+
+    fn describe_differences(&self) -> String {
+        let Self { class, from, pods, compared_from, contradicted, .. } = self;
         let heading = ["POD", "POSITION", "DIGEST", "STATE CHECK", "DIFFERING RESPONSES"].map(String::from);
         let rows: Vec<_> = [heading].into_iter().chain(pods.iter().map(|pod| pod.row(from))).collect();
         let mut text = format!("The pods of class {class}, compared with {from}:\n\n{}\n", table(&rows));
@@ -141,6 +184,20 @@ impl Contradiction {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
         [position.to_string(), or_dash(acknowledged_by), difference, or_dash(request)]
     }
+}
+
+/// The name of a pod that could load a snapshot, and whether it serves requests.
+fn fitness(agent: &Agent) -> Option<(&str, bool)> {
+    let status = agent.status.as_ref().ok()?;
+    let replica = status.replica.as_ref()?;
+    let is_leaving = status.unready.iter().any(|trouble| trouble.reason == "Draining");
+    let is_healthy = !matches!(replica.application.as_str(), "unknown" | "unwell");
+    let has_active_revision = status
+        .rollout
+        .as_ref()
+        .is_none_or(|report| report.active.revision.as_ref().is_none_or(|active| *active == report.revision));
+    let is_serving = status.is_active() && replica.state == "Running";
+    (has_active_revision && is_healthy && !is_leaving).then_some((&agent.name, is_serving))
 }
 
 type Kept = BTreeMap<Position, AnsweredCommand>;

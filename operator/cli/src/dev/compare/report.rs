@@ -110,6 +110,13 @@ impl Reports {
         self.count.get() > 0
     }
 
+    /// Makes every kind of difference new again.
+    pub(super) fn forget_differences(&self) {
+        self.kinds.take();
+        self.count.take();
+        self.advice.take();
+    }
+
     /// Whether a difference at `place` would be reported.
     pub(super) fn is_new(&self, subject: &Subject, place: &Place) -> bool {
         let kinds = self.kinds.borrow();

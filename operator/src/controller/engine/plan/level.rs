@@ -10,9 +10,9 @@ use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
     EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
-    NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
-    SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL,
-    Settings, TOTALS_LEVEL,
+    NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RESYNC_LEVEL,
+    RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL,
+    SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::{read_only, resync};
@@ -258,7 +258,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "app.deterministic.generator does not take effect",
         ),
         (hands_over(engine), ORIGIN_LEVEL, "Each pod of a new revision migrates the state by itself"),
-        (matches!(resync::pending(engine, fetched), Ok(Some(_))), ORIGIN_LEVEL, "The resync does not begin"),
+        (matches!(resync::pending(engine, fetched), Ok(Some(_))), RESYNC_LEVEL, "The resync does not begin"),
         (has_keys(engine), SCRIPTS_LEVEL, "Commands whose key is in a script such as Cyrillic run alone"),
         (opts_in_to(engine, GENERATOR_5), GENERATOR_5_LEVEL, "Generator 5 does not take effect"),
     ];

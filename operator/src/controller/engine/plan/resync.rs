@@ -9,8 +9,9 @@ use kube::ResourceExt;
 
 use crate::controller::engine::observed::{Fetched, agents};
 use crate::kubernetes::pods;
+use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
-use crate::model::resync::obstacle;
+use crate::model::resync::{obstacle, release_obstacle};
 use crate::model::spec::Engine;
 
 /// A request that the agents of a class should get.
@@ -48,22 +49,38 @@ pub(super) fn pending(engine: &Engine, fetched: &Fetched) -> Result<Option<Pendi
     Ok(Some(PendingResync { class: agent.class.clone(), request }))
 }
 
+/// Refuses a request whose release would delete the chosen pod before a new one can take its state.
+pub(super) fn release_refusal(
+    fetched: &Fetched,
+    workloads: &Workloads,
+    pending: &PendingResync,
+) -> Option<Alert> {
+    let request = &pending.request;
+    if !request.with_release {
+        return None;
+    }
+    let pod = agents(&fetched.pods).find(|pod| pod.name_any() == request.pod)?;
+    let message = release_obstacle(workloads.stateful_set(pod)?, &request.pod)?;
+    Some(Alert { reason: "ResyncRefused", message })
+}
+
 /// Warns if the chosen agent refuses the request, or an attempt was aborted.
 pub(super) fn failure(engine: &Engine, fetched: &Fetched, pending: &PendingResync) -> Option<Alert> {
     let PendingResync { class, request } = pending;
-    let reports = fetched.view.agents.values().filter_map(|agent| agent.rollout());
-    let failures = reports.filter_map(|report| report.resync_failure.as_ref());
-    // A refusal, which has no attempts, is the more lasting cause.
-    let failure = failures
-        .filter(|failure| failure.request == *request)
-        .max_by_key(|failure| (failure.count == 0, failure.count))?;
+    let report = fetched.view.agents.get(&request.uid)?.rollout()?;
+    let failure = report.resync_failure.as_ref().filter(|failure| failure.request == *request)?;
     if failure.count == 0 {
         return Some(refused(&engine.name, &failure.why));
     }
-    let message = format!(
-        "The resync of class {class} from pod {} was aborted: {}. Wait for the next attempt, or choose another pod.",
-        request.pod, failure.why
-    );
+    let EngineName { namespace, name } = &engine.name;
+    let pod = &request.pod;
+    let advice = if request.with_release {
+        "Wait for the next attempt, or choose another pod".into()
+    } else {
+        format!("Fix the cause, and run `decree resync {name} -n {namespace} --from {pod}` again")
+    };
+    let message =
+        format!("The resync of class {class} from pod {pod} was aborted: {}. {advice}.", failure.why);
     Some(Alert { reason: "ResyncFailed", message })
 }
 
@@ -83,8 +100,9 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::super::tests::fetched;
-    use super::super::{Action, level, plan};
+    use super::super::{Action, level, plan, rollout};
     use super::*;
+    use crate::kubernetes::workloads::fixtures::{stateful_pod, stateful_set};
     use crate::model::spec::example;
     use crate::remediation::detector::suspect::{example_view, example_with_rollout};
 
@@ -123,11 +141,12 @@ mod tests {
     fn a_request_raises_the_level_and_reaches_the_agents_once_the_log_has_it() {
         let mut state = requested(REQUEST, at_level(11));
         let mut heartbeat = example_with_rollout("uid-opa-0", Value::Null);
-        heartbeat.level = 18;
+        heartbeat.level = 20;
         state.view = example_view([heartbeat]);
-        assert_eq!(level::next(&example(), &state, Some(11)).0, Some(18));
+        assert_eq!(level::next(&example(), &state, Some(11)).0, Some(20));
         assert_eq!(configured(state), None);
-        assert_eq!(configured(requested(REQUEST, at_level(18))).as_deref(), Some(REQUEST));
+        assert_eq!(configured(requested(REQUEST, at_level(19))), None);
+        assert_eq!(configured(requested(REQUEST, at_level(20))).as_deref(), Some(REQUEST));
     }
 
     #[test]
@@ -147,6 +166,26 @@ mod tests {
         let mut state = requested(REQUEST, at_level(18));
         state.object.spec.agents[0].snapshot = None;
         assert!(refusal(&state).contains("has no snapshot source"));
+    }
+
+    #[test]
+    fn a_release_cannot_carry_the_state_of_the_pod_that_it_replaces_first() {
+        let on_delete = json!({"updateStrategy": {"type": "OnDelete"}});
+        for (ordinal, suffix, spec, is_refused) in [
+            (2, "/release", json!({}), true),
+            (1, "/release", json!({}), false),
+            (2, "", json!({}), false),
+            (2, "/release", on_delete, false),
+            (2, "/release", json!({"ordinals": {"start": 1}}), false),
+        ] {
+            let mut state = requested(&format!("opa-{ordinal}/uid-opa-{ordinal}/1/0{suffix}"), at_level(20));
+            state.object.spec.agents[0].rollout = from_value(json!({"strategy": "Handover"})).unwrap();
+            state.pods = vec![Arc::new(stateful_pod(ordinal, "v1", true))];
+            let planned = rollout::plan(&example(), &state, &stateful_set("v1", spec));
+            let has_alert =
+                planned.alerts.iter().any(|alert| alert.message.contains("replaces its last pod first"));
+            assert_eq!((has_alert, planned.resync.is_none()), (is_refused, is_refused), "{ordinal}{suffix}");
+        }
     }
 
     #[test]

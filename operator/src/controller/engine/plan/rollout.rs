@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_wire::pod::port;
 use decree_wire::rollout::{Rollout, StateSharing};
-use decree_wire::settings::ORIGIN_LEVEL;
+use decree_wire::settings::{ORIGIN_LEVEL, RESYNC_LEVEL};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{level, resync};
@@ -76,7 +76,10 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
     }
     match resync::pending(engine, fetched) {
         Ok(None) => {}
-        Ok(Some(_)) if !has_origin_level => plan.awaits_level = true,
+        Ok(Some(pending)) if let Some(refusal) = resync::release_refusal(fetched, workloads, &pending) => {
+            plan.alerts.push(refusal);
+        }
+        Ok(Some(_)) if level::recorded(&fetched.object) < Some(RESYNC_LEVEL) => plan.awaits_level = true,
         Ok(Some(pending)) => {
             plan.alerts.extend(resync::failure(engine, fetched, &pending));
             let agent = fetched.object.spec.agents.iter().find(|agent| agent.class == pending.class);
