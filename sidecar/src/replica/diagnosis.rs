@@ -214,6 +214,11 @@ pub(super) fn state_check_failed(why: &str) -> Trouble {
     trouble(reason::STATE_CHECK_FAILED, message)
 }
 
+pub(super) fn resync_load_failed(why: &str) -> Trouble {
+    let message = format!("Cannot load the chosen pod's snapshot: {}.", why.trim_end_matches('.'));
+    trouble(reason::SNAPSHOT_FAILED, message)
+}
+
 pub(super) fn resync_check_failed(what: &str) -> Trouble {
     let message = format!(
         "Another pod loaded the snapshot, but {what}. Make the snapshot include all that agents[].app.stateCheck returns."

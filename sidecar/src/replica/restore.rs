@@ -220,6 +220,11 @@ impl Restorer {
                 self.unloadable.clear();
                 Box::pin(installation.check_state(&values)).await
             }
+            Err(Interrupted::Unloadable(why))
+                if installation.context.admission.is_on_trial(&installation.snapshot.manifest) =>
+            {
+                Err(Halt::Wait(diagnosis::resync_load_failed(&why)))
+            }
             Err(Interrupted::Unloadable(why)) => {
                 let position = installation.snapshot.manifest.id.position;
                 self.unloadable.push(position);

@@ -113,12 +113,7 @@ pub(super) fn last_resync(statuses: &[Option<Status>]) -> Option<Position> {
 /// A retired agent reports that it is ready, and one that lags does not know yet that it is retired.
 fn exclude_inactive(statuses: &mut [Option<Status>]) {
     let latest = latest_report(statuses).map_or(0, |report| report.active.number);
-    let resynced = last_resync(statuses);
     for status in statuses.iter_mut().flatten() {
-        // A rebuilt agent reports its last check until it has made another.
-        if let Some(replica) = &mut status.replica {
-            replica.state_check.take_if(|check| Some(check.position) <= resynced);
-        }
         if !status.is_active() || status.rollout.as_ref().is_some_and(|report| report.active.number < latest)
         {
             status.ready = false;
