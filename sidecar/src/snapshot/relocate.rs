@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use decree_wire::document::snapshots::Source;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 
@@ -16,7 +17,7 @@ impl Snapshots {
     pub(super) async fn leave_previous_buckets(&self) -> bool {
         let Some(active) = self.active().filter(|active| !active.previous.is_empty()) else { return true };
         let copied = self.copy_previous(&active).await;
-        let is_enough = self.is_self_sufficient(&active).await.unwrap_or(false);
+        let is_enough = self.is_self_sufficient(&active, copied.is_ok()).await.unwrap_or(false);
         let configured = &active.settings.configured;
         let previous = &active.settings.previous;
         let moving = (!is_enough).then(|| {
@@ -59,11 +60,21 @@ impl Snapshots {
         result
     }
 
-    async fn is_self_sufficient(&self, active: &Active) -> Result<bool, Error> {
+    /// Unless everything `is_copied`, a previous bucket may hold an origin, which no replay of the log produces.
+    async fn is_self_sufficient(&self, active: &Active, is_copied: bool) -> Result<bool, Error> {
         let catalog = self.refresh().await?;
         let earliest = self.log()?.earliest().await.map_err(Error::failed)?;
         let is_covered =
             |class: &String| catalog.of(class).any(|manifest| manifest.id.position.next() >= earliest);
+        let sources = &active.settings.configured.sources;
+        let may_lack_origin = |class: &String| {
+            !is_copied
+                && matches!(sources.get(class), Some(Source::Http { .. } | Source::Volume {}))
+                && !is_covered(class)
+        };
+        if active.settings.classes.iter().any(may_lack_origin) {
+            return Ok(false);
+        }
         Ok(active.settings.classes.iter().all(is_covered) || self.has_whole_log().await?)
     }
 

@@ -1,20 +1,34 @@
 //! Snapshots stay reachable after the bucket or the prefix has changed.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::fixture::{Stores, compacted, enable};
+use super::fixture::{Stores, compacted, enable, endpoints};
 use crate::support::s3::{Conditions, S3Server};
 use crate::wait::until;
 
 #[test]
 fn the_previous_bucket_is_used_until_the_new_one_has_the_snapshots() {
+    relocate(&compacted(), |stores| {
+        stores.write_snapshots(2);
+        stores.until_purged(0);
+    });
+}
+
+#[test]
+fn a_whole_log_does_not_replace_a_snapshot_that_may_be_an_origin() {
+    relocate(&endpoints(), |stores| {
+        stores.write_snapshots(1);
+        assert_eq!(stores.members.all[0].status()["group"]["first"], 0);
+    });
+}
+
+fn relocate(source: &Value, prepare: impl Fn(&mut Stores)) {
     let old = S3Server::start(Conditions::Enforced);
     let new = S3Server::start(Conditions::Enforced);
-    let stores = Stores::new(1, |document| enable(document, 40, &compacted()));
+    let stores = Stores::new(1, |document| enable(document, 40, source));
     old.configure(&stores.members.all[0]);
     let mut stores = stores.running();
-    stores.write_snapshots(2);
-    stores.until_purged(0);
+    prepare(&mut stores);
 
     stores.members.all[0].kill();
     new.refuse_puts_of(Some(""));
