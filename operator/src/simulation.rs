@@ -24,6 +24,7 @@ use crate::controller::engine::plan::{self, Action, skip, trim};
 use crate::controller::engine::status::{self, StatusInputs};
 use crate::model::spec::{Backend, Engine};
 use crate::model::validate::validate;
+use crate::remediation::detector::digests::Agreement;
 use crate::remediation::detector::suspect::{Detector, ExpectedPod, Liveness, View};
 use crate::remediation::evict::eviction_requests;
 use crate::remediation::poison::Attempts;
@@ -176,6 +177,12 @@ impl Planner {
     #[must_use]
     pub fn warnings(&self) -> &[Trouble] {
         &self.warnings
+    }
+
+    /// Whether the last round found different digests or states in `class`.
+    #[must_use]
+    pub fn agents_differ(&self, class: &str) -> bool {
+        matches!(self.fetched.view.agreement.get(class), Some(Agreement::Diverged { .. }))
     }
 
     /// The pods to evict after the last round. Each counts as an attempt at the command that it is in doubt about.

@@ -346,6 +346,12 @@ impl Sidecar {
         self.replica.application_known().ok().map(|()| next)
     }
 
+    /// The first position that the replica has not processed.
+    #[must_use]
+    pub fn next_position(&self) -> Position {
+        self.replica.with_progress(|progress| progress.next)
+    }
+
     /// The [`decree_wire::resync::Resync::instance`] that the status would show.
     #[must_use]
     pub fn instance_tag(&self) -> Option<u32> {
@@ -403,7 +409,11 @@ impl Sidecar {
             snapshotting: self.snapshots.is_busy() || self.handover.is_open(),
             delivery_ms: None,
             refused: progress.refused,
-            comparison: Comparison::default(),
+            comparison: Comparison {
+                generation: progress.digest_generation,
+                state: progress.state_hash,
+                responses: None,
+            },
             needs_rules: false,
             skip,
             rollout: self.handover.report().map(Box::new),

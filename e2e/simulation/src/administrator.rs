@@ -4,6 +4,7 @@
 //! therefore found a halt whose message gives no way out. Where a message offers a choice, the seed decides.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use decree_sidecar::log::NewEntry;
 use decree_wire::command::Command;
@@ -18,6 +19,8 @@ use crate::pod::Pod;
 use crate::scenario::{CLASSES, ClassId, ROLLING};
 use crate::workload::Workload;
 
+mod damage;
+
 const SKIP: &str = "decree.dev/skip";
 const ACCEPT_REPLAY: &str = "decree.dev/accept-replay";
 const REPLAY: &str = "rollout.strategy: Replay";
@@ -31,10 +34,12 @@ pub(crate) struct Engine<'a> {
 
 #[derive(Debug, Default)]
 pub(crate) struct Administrator {
-    /// The revision whose replay was accepted last. The next release may begin before that acceptance is withdrawn.
+    /// The revision whose replay was accepted last.
     accepted_for: Option<Revision>,
     /// The commands whose skip was refused.
     refused: BTreeSet<Position>,
+    /// Since when each class has reported a divergence that no remedy is under way for.
+    diverged_since: [Option<Duration>; 2],
     /// Each remedy that was applied, with its position.
     remedies: BTreeSet<(&'static str, Position)>,
 }
@@ -48,10 +53,6 @@ fn position_after(message: &str, prefix: &str) -> Option<Position> {
 /// The position that a message tells the administrator to put into an annotation.
 fn advised(message: &str, annotation: &str) -> Option<Position> {
     position_after(message, &format!("{annotation}="))
-}
-
-fn troubles(pod: &Pod) -> &[Trouble] {
-    pod.heartbeat.as_ref().map_or(&[], |(heartbeat, _)| &heartbeat.troubles)
 }
 
 fn is_blocked_at(pod: &Pod, position: Position) -> bool {
@@ -83,7 +84,7 @@ impl Administrator {
             Some(position) => self.follow_skip(&mut engine, position),
             None => self.remedy_poison(&mut engine),
         }
-        self.remedy_later_poison(&mut engine);
+        self.remedy_damage(&mut engine);
         self.remedy_failed_restore(engine.cluster);
         self.remedy_mismatch(&mut engine);
         self.remedy_blocked_handover(&mut engine);
@@ -106,22 +107,6 @@ impl Administrator {
             } else {
                 return self.request_skip(engine, position);
             }
-        }
-    }
-
-    /// The operator advises on the earliest halt, which never ends in a class that has lost its only snapshot. For a later
-    /// halt in another class, only the agents' `Poisoned` advises a fix.
-    fn remedy_later_poison(&mut self, engine: &mut Engine<'_>) {
-        let is_stranded = |pod: &Pod| engine.cluster.world.lock().damage[pod.class()].prevents_recovery();
-        let first_halt = |stranded: bool| {
-            let pods = engine.cluster.pods.iter().filter(|pod| is_stranded(pod) == stranded);
-            pods.filter_map(|pod| pod.heartbeat.as_ref()?.0.poisoned).min()
-        };
-        if let Some(lasting) = first_halt(true)
-            && let Some(later) = first_halt(false)
-            && later > lasting
-        {
-            self.fix(engine, later);
         }
     }
 
@@ -222,7 +207,7 @@ impl Administrator {
         let is_advice = |trouble: &Trouble| {
             trouble.reason == reason::SNAPSHOT_FAILED && trouble.message.contains("delete the halted pods")
         };
-        if let Some(index) = cluster.pods.iter().position(|pod| troubles(pod).iter().any(is_advice)) {
+        if let Some(index) = cluster.pods.iter().position(|pod| pod.troubles().iter().any(is_advice)) {
             self.record(cluster, "remedies by deleting a pod that cannot restore", Position(0));
             cluster.replace_pod(index);
         }
@@ -234,11 +219,10 @@ impl Administrator {
         let active = cluster.world.lock().models[ROLLING].active();
         let wanted = workload.wanted();
         if wanted == active {
-            cluster.extensions.accept_replay = None;
             return;
         }
         let is_wanted = |pod: &Pod| pod.class() == ROLLING && pod.revision() == wanted;
-        let reports = cluster.pods.iter().filter(|pod| is_wanted(pod)).flat_map(troubles);
+        let reports = cluster.pods.iter().filter(|pod| is_wanted(pod)).flat_map(Pod::troubles);
         let mut mismatches = reports.filter(|trouble| trouble.reason == reason::HISTORY_MISMATCH);
         let Some(position) = mismatches.find_map(|trouble| advised(&trouble.message, ACCEPT_REPLAY)) else {
             return;
@@ -252,13 +236,12 @@ impl Administrator {
                 format!("the replay was accepted up to {accepted} as advised, and now needs {position}");
             return cluster.world.lock().fail(&message);
         }
-        // The model cannot follow changed decisions.
-        if wanted.rules != active.rules || is_old_pod_left || cluster.once_in(3) {
+        if is_old_pod_left || cluster.once_in(3) {
             self.record(cluster, "remedies by bringing the old revision back", Position(0));
             return workload.bring_back(cluster);
         }
         self.record(cluster, "remedies by accepting a replay", position);
-        cluster.extensions.accept_replay = Some(position);
+        cluster.accept_replay(position);
         self.accepted_for = Some(wanted);
         // As in `decree dev` with a schedule, the pods start again with the acceptance, and the log has grown by then.
         let command = Command { id: Some(format!("after {position}")), ..Command::default() };
@@ -281,7 +264,7 @@ impl Administrator {
         let is_advice = |trouble: &&Trouble| {
             trouble.reason == reason::HANDOVER_FAILED && trouble.message.contains(REPLAY)
         };
-        let advice = pods().flat_map(troubles).find(is_advice);
+        let advice = pods().flat_map(Pod::troubles).find(is_advice);
         let Some(position) =
             advice.and_then(|trouble| position_after(&trouble.message, "blocked at position "))
         else {

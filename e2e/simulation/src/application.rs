@@ -1,6 +1,5 @@
 //! The application in a pod. It fails on poison commands, and checks that no instance receives a command twice.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +12,11 @@ use decree_wire::attributes::header::ABORTED;
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 
-use crate::model::{self, Revision, State};
+use crate::instance::Instance;
+use crate::model::{self, Revision};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, ROLLING, SAVE_PATH};
-use crate::shared_states::Drift;
 use crate::world::{HandoverStep, TakenStep, World};
 use crate::{handovers, sharing, upstream};
 
@@ -34,23 +33,11 @@ pub(crate) fn response(class: &Class, hash: u64) -> Bytes {
     if class.is_opaque { Bytes::new() } else { Bytes::copy_from_slice(&hash.to_be_bytes()) }
 }
 
-/// One run of the application's container.
-#[derive(Debug, Default)]
-pub(crate) struct Instance {
-    number: u32,
-    pub(crate) state: State,
-    /// The commands that it has applied or imported, even if it has lost its state since.
-    applied: BTreeSet<Position>,
-    /// Its state is wrong in a way that the sidecar is not expected to prevent.
-    pub(crate) is_excused: bool,
-    /// A random part of its state, which no command changes.
-    pub(crate) secret: u64,
-    pub(crate) drift: Option<Drift>,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Container {
     pub(crate) running: Option<Instance>,
+    /// The state check responds with 500 until then.
+    pub(crate) check_outage_end: Duration,
     starts: u32,
 }
 
@@ -88,11 +75,6 @@ pub(crate) struct Application {
 
 fn outcome(status: u16, body: Bytes) -> Outcome {
     Outcome { status, headers: Vec::new(), body, omitted: None }
-}
-
-/// Converts between a state and its export in this format, in either direction.
-fn transcode(state: &[(Position, u64)], format: usize) -> State {
-    state.iter().map(|(position, hash)| (*position, *hash ^ format as u64)).collect()
 }
 
 impl Application {
@@ -149,29 +131,45 @@ impl Application {
         tracing::info!(%position, "the application applies a command");
         if self.class == ROLLING {
             handovers::check_delivery(world, &self.pod, self.revision, position);
+            sharing::check_delivery(world, &self.pod, instance, position);
         }
-        let mut revision = self.revision;
-        if let Some(drift) = instance.drift {
-            sharing::check_delivery(world, &self.pod, drift, position);
-            revision.rules ^= drift.bits;
-        }
-        let keys = &world.models[self.class].keys;
-        if !instance.applied.range(position..).any(|later| keys.share_state(*later, position)) {
+        self.note_rebuild(world, instance);
+        let revision = Revision { rules: self.revision.rules ^ instance.drift, ..self.revision };
+        let model = &world.models[self.class];
+        let damage = &mut world.damage[self.class];
+        let is_new =
+            !instance.applied.range(position..).any(|later| model.keys.share_state(*later, position));
+        let hash = if is_new {
+            if instance.drift != 0 {
+                instance.defect.get_or_insert_with(|| damage.add_defect(&self.pod, position));
+            }
             instance.applied.insert(position);
-            return outcome(
-                200,
-                response(&class, model::apply(&mut instance.state, position, revision, keys)),
-            );
+            model::apply(&mut instance.state, position, revision, &model.keys)
+        } else {
+            instance.state.iter().find(|(at, _)| *at == position).map_or(0, |(_, hash)| *hash)
+        };
+        let body = response(&class, hash);
+        if let Some(id) = instance.last_defect() {
+            damage.responses.entry((position, body.clone())).or_default().insert(id);
+            if class.digest_covers_state_at(position) && model.hash_at(position) != Some(hash) {
+                damage.defects[id].wrong_digest_from.get_or_insert(position);
+            }
         }
-        let first = instance.state.iter().find(|(at, _)| *at == position);
-        if !class.idempotent || first.is_none() && !instance.is_excused {
+        let may_repeat = class.idempotent && instance.applied.contains(&position);
+        if !is_new && !may_repeat {
             world.fail(&format!(
                 "an instance in {} received position {position} again or out of order",
                 self.pod
             ));
         }
-        let status = if class.aborts_at(position) { 200 } else { ALREADY_APPLIED };
-        outcome(status, response(&class, first.map_or(0, |(_, hash)| *hash)))
+        outcome(if is_new || class.aborts_at(position) { 200 } else { ALREADY_APPLIED }, body)
+    }
+
+    /// A sidecar that gives an intact instance its state has discarded the outcomes of any earlier one.
+    fn note_rebuild(&self, world: &mut World, instance: &Instance) {
+        if instance.defect.is_none() {
+            world.damage[self.class].held.remove(&self.pod);
+        }
     }
 
     async fn deliver_all(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
@@ -289,20 +287,22 @@ impl InstanceDetector for Application {
 #[async_trait]
 impl simulation::Application for Application {
     async fn export(&self, path: &str) -> Result<Vec<u8>, String> {
+        let is_check_down = simulation::now() < self.container.lock().check_outage_end;
         let exporting = self.transfer(|world, instance| {
-            overlap::check_export(world, &self.pod, self.class, &instance.state);
-            let format = self.revision.format;
-            let state = transcode(&instance.state, format);
-            // A state check must see nothing but the state.
-            let is_wrong = path == SAVE_PATH && instance.is_excused;
-            serde_json::to_vec(&(format, state, is_wrong, instance.secret)).unwrap_or_default()
+            overlap::check_export(world, &self.pod, self.class, &instance.applied);
+            if path == SAVE_PATH {
+                return Ok(instance.save(world, &self.pod, self.revision));
+            }
+            if is_check_down || world.injects(world.scenario.transfer_failure_rate) {
+                world.count("state checks that fail");
+                return Err("the application responded with status 500".into());
+            }
+            Ok(instance.check(world, &self.pod, self.revision))
         });
-        exporting.await
+        exporting.await?
     }
 
     async fn import(&self, export: Vec<u8>) -> Result<(), String> {
-        let (format, state, is_wrong, secret): (usize, State, bool, u64) =
-            serde_json::from_slice(&export).map_err(|error| error.to_string())?;
         let importing = self.transfer(|world, instance| {
             let from = world.models[self.class].active();
             if from != self.revision {
@@ -312,17 +312,8 @@ impl simulation::Application for Application {
                     pods: vec![self.pod.clone()],
                 });
             }
-            if self.revision.is_broken && format != self.revision.format {
-                world.count("states that a revision cannot load");
-                return Err(format!("format {format} is unknown"));
-            }
-            world.count("states imported");
-            instance.is_excused |= is_wrong && world.damage[self.class].has_undetectable_snapshot;
-            instance.applied.extend(state.iter().map(|(position, _)| *position));
-            instance.state = transcode(&state, format);
-            let migrates = world.scenario.shares_state && format != self.revision.format;
-            instance.secret = if migrates { world.rng.u64(..) } else { secret };
-            Ok(())
+            self.note_rebuild(world, instance);
+            instance.load(world, &self.pod, self.revision, &export)
         });
         importing.await?
     }

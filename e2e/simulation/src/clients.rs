@@ -110,6 +110,10 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
             world.models[class].hash_at(at).map(|hash| response(&world.scenario.classes[class], hash))
         };
         let expected = body_at(&world, position);
+        let is_response_at = |world: &World, at, body| {
+            body_at(world, at).as_ref() == Some(body)
+                || world.damage[class].cause_of(&name, at, body).is_some()
+        };
         let is_correct = match &resolution {
             Resolution::Applied { outcome } => {
                 sidecar.acknowledge(position);
@@ -117,11 +121,10 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
                 if world.scenario.hands_over(class) && expected.as_ref() == Some(&outcome.body) {
                     handovers::acknowledge(&mut world, revision, position, outcome.body.clone());
                 }
-                expected.is_some_and(|body| body == outcome.body || world.damage[class].has_lost_state)
+                expected.is_some() && is_response_at(&world, position, &outcome.body)
             }
             Resolution::Duplicate { of, outcome: Some(outcome) } => {
-                let is_original = body_at(&world, *of).is_some_and(|body| body == outcome.body);
-                expected.is_none() && (is_original || world.damage[class].has_lost_state)
+                expected.is_none() && is_response_at(&world, *of, &outcome.body)
             }
             Resolution::Duplicate { .. } | Resolution::Skipped { .. } => expected.is_none(),
             // A restore moves the replica past its waiters.

@@ -1,8 +1,10 @@
 //! Kubernetes: starts containers, restarts and replaces what a sidecar asks for, and refreshes the mounted Secret.
 
+use decree_sidecar::simulation;
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::CallsFor;
+use decree_wire::position::Position;
 use decree_wire::rollout::Rollout;
 
 use crate::model::Revision;
@@ -55,6 +57,16 @@ impl Cluster {
 
     pub(crate) fn random_pod(&self) -> usize {
         self.world.lock().rng.usize(..self.pods.len())
+    }
+
+    pub(crate) fn members(&self, class: ClassId) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().filter(move |pod| pod.class() == class)
+    }
+
+    /// Sets the annotation `decree.dev/accept-replay`.
+    pub(crate) fn accept_replay(&mut self, position: Position) {
+        self.extensions.accept_replay = Some(position);
+        self.world.lock().releases.accepted_replay = Some(position);
     }
 
     pub(crate) fn kill_sidecar(&mut self, index: usize) {
@@ -147,8 +159,9 @@ impl Cluster {
             [2, 3, 3, 2].map(|ticks| self.once_in(ticks));
         self.refresh_rollout(index);
         let pod = &mut self.pods[index];
+        let may_start = !pod.is_terminating() && simulation::now() >= pod.starts_at;
         let [starts_sidecar, starts_application] =
-            [starts_sidecar, starts_application].map(|starts| starts && !pod.is_terminating());
+            [starts_sidecar, starts_application].map(|starts| starts && may_start);
         if refreshes
             && pod
                 .skips

@@ -1,141 +1,112 @@
-//! Makes a class diverge, and plays the administrator who resyncs it.
-//!
-//! A divergence gives every application but one other rules. The model follows that one, so the administrator chooses it.
+//! Makes applications differ from their class, and then leaves a disputed one without its peers.
 
-use decree_wire::heartbeat::Heartbeat;
-use decree_wire::resync::Resync;
-use decree_wire::rollout::StateSharing;
+use std::time::Duration;
+
+use decree_sidecar::simulation;
 
 use crate::cluster::Cluster;
+use crate::instance::Instance;
 use crate::pod::Pod;
-use crate::scenario::{CLASSES, ROLLING};
-use crate::shared_states::Drift;
+use crate::scenario::ROLLING;
 
-/// The probability of a divergence in a tick, unless there is one.
-const DIVERGENCE_RATE: f64 = 0.06;
+/// The probability of a divergence without a majority in a tick, unless there is one.
+const DIVERGENCE_RATE: f64 = 0.04;
+/// The probability in a tick that the peers of a disputed pod go away.
+const ISOLATION_RATE: f64 = 0.08;
 
-fn members(cluster: &Cluster) -> impl Iterator<Item = &Pod> {
-    cluster.pods.iter().filter(|pod| pod.class() == ROLLING)
+pub(crate) fn tick(cluster: &mut Cluster) {
+    let (diverges, loses_state, isolates) = {
+        let mut world = cluster.world.lock();
+        let loss_rate = world.scenario.state_loss_rate;
+        let diverges = world.scenario.shares_state && world.injects(DIVERGENCE_RATE);
+        (diverges, world.injects(loss_rate), world.injects(ISOLATION_RATE))
+    };
+    if diverges {
+        diverge(cluster);
+    }
+    if loses_state {
+        lose_state(cluster, cluster.random_pod());
+    }
+    if isolates && let Some(index) = cluster.pods.iter().position(is_disputed) {
+        isolate(cluster, index);
+    }
 }
 
-fn has_drifted(pod: &Pod) -> bool {
-    pod.application.container.lock().running.as_ref().is_some_and(|instance| instance.drift.is_some())
-}
-
-/// Names a pod that has diverged, if any is left.
-pub(crate) fn diverged(cluster: &Cluster) -> Option<&str> {
-    members(cluster).find(|pod| has_drifted(pod)).map(Pod::name)
-}
-
-/// Injects divergences, and plays the administrator who repairs them. `is_releasing` says that a rollout is pending.
-pub(crate) fn tick(cluster: &mut Cluster, is_releasing: bool) {
-    if !cluster.world.lock().scenario.shares_state {
+/// Empties an application without a restart that the sidecar could see, as when a pre-fork server replaces a worker.
+/// It spares a class that has a damaged pod, because two that agree cannot be told from a correct majority.
+pub(crate) fn lose_state(cluster: &Cluster, index: usize) {
+    let pod = &cluster.pods[index];
+    if cluster.members(pod.class()).any(|pod| pod.has_instance(Instance::is_damaged)) {
         return;
     }
-    let drifted: Vec<_> =
-        members(cluster).filter(|pod| has_drifted(pod)).map(|pod| pod.name().to_owned()).collect();
-    cluster.world.lock().damaged_pods.retain(|pod| drifted.contains(pod));
-    if drifted.is_empty() {
-        if cluster.world.lock().injects(DIVERGENCE_RATE) {
-            diverge(cluster);
-        }
-        if cluster.once_in(20) {
-            withdraw_outdated(cluster);
-        }
-    } else if cluster.once_in(6) {
-        repair(cluster, is_releasing);
-    }
-}
-
-fn is_serving(pod: &Pod) -> bool {
-    pod.sidecar
-        .as_ref()
-        .is_some_and(|sidecar| sidecar.serving_before().is_some() && sidecar.activation().is_some())
-}
-
-/// Removes a request whose state is gone, as `ResyncRefused` advises.
-fn withdraw_outdated(cluster: &mut Cluster) {
-    let last = last_request(cluster);
-    if last.is_some_and(|last| {
-        members(cluster).all(|pod| request(pod, last.with_release).as_ref() != Some(last))
-    }) {
-        configure(cluster).resync = None;
-    }
-}
-
-fn last_request(cluster: &Cluster) -> Option<&Resync> {
-    cluster.extensions.state_sharing.get(CLASSES[ROLLING])?.resync.as_ref()
-}
-
-/// The request that chooses `pod`, unless it has diverged or is not active.
-fn request(pod: &Pod, with_release: bool) -> Option<Resync> {
-    let sidecar = pod.sidecar.as_ref().filter(|_| !has_drifted(pod) && !pod.is_terminating())?;
-    let mut request = Resync::default();
-    request.pod = pod.name().into();
-    request.uid = pod.name().into();
-    request.instance = sidecar.instance_tag()?;
-    request.activation = sidecar.activation()?;
-    request.with_release = with_release;
-    Some(request)
-}
-
-/// Makes all serving applications but one diverge.
-pub(crate) fn diverge(cluster: &Cluster) {
-    let mut serving: Vec<_> = members(cluster).filter(|pod| is_serving(pod)).collect();
     let mut world = cluster.world.lock();
-    // Only a pod that is still there can be chosen.
-    if serving.len() < 2
-        || world.releases.attempts.values().any(|attempt| !attempt.has_ended && attempt.chosen.is_some())
-    {
+    let Some(instance) = &mut pod.application.container.lock().running else { return };
+    let Some((last, _)) = std::mem::take(&mut instance.state).pop() else { return };
+    tracing::info!(parent: &pod.span, "the application silently loses its state");
+    instance.defect = Some(world.damage[pod.class()].add_defect(pod.name(), last));
+    world.count("silent losses of state");
+    let scenario = &world.scenario;
+    let features = [
+        scenario.has_subscriptions(),
+        scenario.hands_over(pod.class()),
+        scenario.shares_state && pod.class() == ROLLING,
+    ];
+    let Some(size) = scenario.classes[pod.class()].agents.checked_sub(2) else { return };
+    for (names, is_used) in STATE_LOSSES.into_iter().zip(features) {
+        if is_used {
+            world.count(names[size]);
+        }
+    }
+}
+
+/// The names under which losses of state are also counted, by feature and size of the class.
+pub const STATE_LOSSES: [[&str; 2]; 3] = [
+    ["losses of state among two with subscriptions", "losses of state among three with subscriptions"],
+    ["losses of state among two with handovers", "losses of state among three with handovers"],
+    ["losses of state among two with resyncs", "losses of state among three with resyncs"],
+];
+
+/// Gives all serving applications but one their own rules.
+pub(crate) fn diverge(cluster: &Cluster) {
+    let mut serving: Vec<_> = cluster.members(ROLLING).filter(|pod| pod.is_serving()).collect();
+    if serving.len() < 2 || serving.iter().any(|pod| pod.has_instance(Instance::is_damaged)) {
         return;
     }
+    let mut world = cluster.world.lock();
     serving.remove(world.rng.usize(..serving.len()));
     for pod in serving {
         let Some(instance) = &mut pod.application.container.lock().running else { continue };
         tracing::info!(parent: &pod.span, "the application diverges");
-        instance.drift = Some(Drift { bits: world.rng.u64(1..), since: world.shared.last });
-        instance.is_excused = true;
-        world.damaged_pods.insert(pod.name().into());
-        world.shared.diverged.insert(pod.name().into());
+        instance.drift = world.rng.u64(1..);
     }
-    world.damage[ROLLING].has_lost_state = true;
     world.count("divergences without a majority");
 }
 
-/// A pod cannot be chosen if it is blocked, or if its sidecar has restarted and lacks the pending events.
-fn prevents_resync(heartbeat: &Heartbeat) -> bool {
-    let failure = heartbeat.rollout.as_ref().and_then(|report| report.resync_failure.as_ref());
-    let waits_for_events =
-        |why: &str| why.contains("not emitted yet") || why.contains("still in step Saving");
-    heartbeat.poisoned.is_some() || failure.is_some_and(|last| last.count > 2 && waits_for_events(&last.why))
+fn is_disputed(pod: &Pod) -> bool {
+    pod.defect().is_some_and(|defect| !defect.could_speak_at(simulation::now()))
 }
 
-/// Makes a request, unless the last one can still take effect.
-fn repair(cluster: &mut Cluster, is_releasing: bool) {
-    let is_unfit =
-        |pod: &Pod| pod.heartbeat.as_ref().is_some_and(|(heartbeat, _)| prevents_resync(heartbeat));
-    if members(cluster).any(is_unfit) && !cluster.world.lock().has_faults {
-        // The model cannot follow the choice of another pod.
-        return cluster.replace_pods(has_drifted);
+/// Restarts the other pods of a revision slowly, and sometimes the remaining pod's sidecar too.
+fn isolate(cluster: &mut Cluster, index: usize) {
+    let class = cluster.pods[index].class();
+    let revision = cluster.pods[index].revision();
+    let outage = Duration::from_secs(cluster.world.lock().rng.u64(3..25));
+    cluster.world.lock().count("disputed pods left alone");
+    for other in (0..cluster.pods.len()).filter(|other| *other != index) {
+        let pod = &cluster.pods[other];
+        if pod.class() != class || pod.revision() != revision || simulation::now() < pod.starts_at {
+            continue;
+        }
+        if cluster.once_in(3) {
+            cluster.kill_application(other);
+        } else {
+            cluster.replace_pod(other);
+        }
+        cluster.pods[other].starts_at = simulation::now() + outage;
     }
-    if let Some(last) = last_request(cluster)
-        && (is_releasing || !last.with_release)
-        && members(cluster).any(|pod| request(pod, last.with_release).as_ref() == Some(last))
-    {
-        return;
+    if cluster.once_in(3) {
+        tracing::info!(parent: &cluster.pods[index].span, "the sidecar is killed");
+        cluster.world.lock().count("restarts of a disputed pod's sidecar");
+        cluster.kill_sidecar(index);
     }
-    let with_release = is_releasing && !cluster.once_in(3);
-    let new = members(cluster).filter(|pod| is_serving(pod)).find_map(|pod| request(pod, with_release));
-    if let Some(new) = new {
-        tracing::info!("the administrator requests the resync {new}");
-        configure(cluster).resync = Some(new);
-    }
-}
-
-/// The class's entry in the engine's Secret.
-pub(crate) fn configure(cluster: &mut Cluster) -> &mut StateSharing {
-    let sharing = cluster.extensions.state_sharing.entry(CLASSES[ROLLING].into()).or_default();
-    sharing.first_start = cluster.world.lock().scenario.shares_first_start;
-    sharing.timeout_ms = 30_000;
-    sharing
 }

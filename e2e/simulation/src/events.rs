@@ -8,7 +8,7 @@ use decree_wire::position::Position;
 
 use crate::application::response;
 use crate::cluster::Cluster;
-use crate::scenario::{CLASSES, ClassId};
+use crate::scenario::ClassId;
 use crate::world::World;
 
 /// How long the cursor stands still before an agent rebuilds its application to regain the outcomes.
@@ -27,16 +27,16 @@ impl Topic {
     /// Lets some agents read the cursor, and one of them emit.
     pub(crate) fn tick(&mut self, cluster: &Cluster, class: ClassId) {
         let pods = cluster.pods.iter().filter(|pod| pod.class() == class && !cluster.once_in(3));
-        let sidecars: Vec<_> = pods.filter_map(|pod| pod.sidecar.as_deref()).collect();
-        for sidecar in &sidecars {
+        let sidecars: Vec<_> = pods.filter_map(|pod| Some((pod.name(), pod.sidecar.as_deref()?))).collect();
+        for (_, sidecar) in &sidecars {
             sidecar.follow_cursor(self.cursor);
         }
         let mut world = cluster.world.lock();
-        let Some(emitter) = world.rng.choice(sidecars) else { return };
+        let Some((pod, emitter)) = world.rng.choice(sidecars) else { return };
         if simulation::now() - self.advanced > REDELIVERY_AFTER {
             emitter.accept_redeliveries();
         }
-        self.emit(&mut world, class, emitter);
+        self.emit(&mut world, class, pod, emitter);
         if simulation::now() - self.advanced > REBUILD_AFTER && emitter.rebuild_for_events() {
             world.count("rebuilds for events");
             self.advanced = simulation::now();
@@ -44,22 +44,24 @@ impl Topic {
     }
 
     /// Checks that a transaction has exactly the model's events between the two cursors, so each is emitted once.
-    fn emit(&mut self, world: &mut World, class: ClassId, emitter: &Sidecar) {
+    fn emit(&mut self, world: &mut World, class: ClassId, pod: &str, emitter: &Sidecar) {
         let Some((events, cursor)) = emitter.unemitted(world.rng.usize(4..40)) else { return };
         let expected =
             world.models[class].before(cursor).iter().filter(|(position, _)| *position >= self.cursor);
-        let is_correct = cursor > self.cursor
-            && expected.clone().count() == events.len()
-            && expected.zip(&events).all(|((position, hash), (emitted, outcome))| {
-                let body = response(&world.scenario.classes[class], *hash);
-                position == emitted && (body == outcome.body || world.damage[class].has_lost_state)
-            });
+        let is_correct =
+            cursor > self.cursor && expected.map(|(at, _)| at).eq(events.iter().map(|(at, _)| at));
         if !is_correct {
-            let name = CLASSES[class];
             let from = self.cursor;
-            world.fail(&format!("class {name} emitted {events:?} for the positions from {from} to {cursor}"));
+            world.fail(&format!("{pod} emitted {events:?} for the positions from {from} to {cursor}"));
         }
-        for _ in &events {
+        for (position, outcome) in &events {
+            let hash = world.models[class].hash_at(*position).unwrap_or_default();
+            if outcome.body != response(&world.scenario.classes[class], hash)
+                && let Err(why) =
+                    world.damage[class].explain_event(pod, *position, &outcome.body, simulation::now())
+            {
+                world.fail(&format!("{pod} emitted a wrong event for position {position}, although {why}"));
+            }
             world.count("events emitted");
         }
         self.cursor = cursor;

@@ -5,6 +5,8 @@ use std::time::Duration;
 use decree_sidecar::simulation;
 
 use crate::cluster::Cluster;
+use crate::damage::DamagedFile;
+use crate::divergence;
 use crate::operator::Operator;
 use crate::scenario::CLASSES;
 
@@ -28,7 +30,7 @@ impl Faults {
                 }
             }
             let rate = world.scenario.fault_rate;
-            world.injects(rate).then(|| world.rng.u8(..17))
+            world.injects(rate).then(|| world.rng.u8(..19))
         };
         match fault {
             None => {}
@@ -38,10 +40,7 @@ impl Faults {
             }
             Some(2..4) => cluster.kill_application(index),
             Some(4..6) => cluster.replace_pod(index),
-            // An agent that votes alone cannot notice a loss of state, and the events must match the model exactly.
-            Some(6..8) if cluster.world.lock().scenario.has_subscriptions() => cluster.kill_sidecar(index),
-            Some(6..8) if cluster.world.lock().scenario.shares_state => cluster.kill_application(index),
-            Some(6..8) => lose_state(cluster, index),
+            Some(6..8) => divergence::lose_state(cluster, index),
             Some(8) => damage_snapshot(cluster, index),
             Some(9) => {
                 for index in 0..cluster.pods.len() {
@@ -60,6 +59,7 @@ impl Faults {
                 let mut world = cluster.world.lock();
                 world.upstream_outage_end = simulation::now() + Duration::from_secs(world.rng.u64(2..30));
             }
+            Some(16..18) => break_state_check(cluster, index),
             Some(_) => {
                 self.is_log_down = true;
                 cluster.world.lock().log.set_unavailable(true);
@@ -68,19 +68,14 @@ impl Faults {
     }
 }
 
-/// Empties an application without a restart that the sidecar could see, as when a pre-fork server replaces a worker.
-/// It happens once to a class, because a damaged majority cannot be told from a correct one.
-fn lose_state(cluster: &Cluster, index: usize) {
-    let mut world = cluster.world.lock();
-    let pod = &cluster.pods[index];
-    if let Some(instance) = &mut pod.application.container.lock().running
-        && !std::mem::replace(&mut world.damage[pod.class()].has_lost_state, true)
-    {
-        tracing::info!(parent: &pod.span, "the application silently loses its state");
-        instance.state = Vec::new();
-        instance.is_excused = true;
-        world.damaged_pods.insert(pod.name().into());
-        world.count("silent losses of state");
+/// Makes the state check fail for a while, in one pod or in its whole class.
+fn break_state_check(cluster: &Cluster, index: usize) {
+    let victim = &cluster.pods[index];
+    let is_everywhere = cluster.once_in(3);
+    let end = simulation::now() + Duration::from_secs(cluster.world.lock().rng.u64(2..20));
+    for pod in cluster.members(victim.class()).filter(|pod| is_everywhere || pod.name() == victim.name()) {
+        tracing::info!(parent: &pod.span, "the state check fails until {end:?}");
+        pod.application.container.lock().check_outage_end = end;
     }
 }
 
@@ -100,12 +95,14 @@ fn damage_snapshot(cluster: &Cluster, index: usize) {
     if world.damage[class].file.is_some() {
         return;
     }
+    let files = snapshot.iter().flat_map(|snapshot| &snapshot.objects);
+    let backup = files.filter_map(|file| Some((file.clone(), world.objects.get(file)?.clone()))).collect();
     let Some(content) = world.objects.get_mut(&name) else { return };
     tracing::info!(name, "a snapshot file is damaged");
     let mut bytes = content.to_vec();
     bytes[content.len() / 2] ^= 1;
     *content = bytes.into();
-    world.damage[class].file = Some(name);
+    world.damage[class].file = Some(DamagedFile { name, backup, is_needed: false });
     world.has_lost_data = true;
     world.count("snapshot files damaged");
 }

@@ -73,7 +73,7 @@ fn follow(
             HandoverStep::Stopped
         }
         ("saved", Some(attempt)) => {
-            attempt.has_ended = attempt.to.is_none();
+            attempt.has_ended = attempt.to.is_none() && attempt.chosen.is_none();
             HandoverStep::Saved
         }
         ("activate", Some(attempt)) => {
@@ -95,6 +95,13 @@ fn follow(
         }
         ("abort", Some(attempt)) => {
             attempt.has_ended = true;
+            let has_one_position = attempt.stops.values().all(|stop| *stop == begin);
+            let why = fields["why"].as_str().unwrap_or_default();
+            if why.contains("decree resync") && has_one_position && !world.may_have_diverged(ROLLING) {
+                world.fail(&format!(
+                    "all agents have the same state, but a handover was aborted because {why}"
+                ));
+            }
             world.count("handovers aborted");
             HandoverStep::Abort
         }
@@ -103,8 +110,9 @@ fn follow(
 }
 
 fn count_activation(world: &mut World, attempt: &Attempt, revision: Revision, origin: Option<Position>) {
-    let is_final =
-        origin.and_then(|at| world.releases.attempts.get(&at)).is_some_and(|source| source.to.is_none());
+    let is_final = origin
+        .and_then(|at| world.releases.attempts.get(&at))
+        .is_some_and(|source| source.to.is_none() && source.chosen.is_none());
     let is_blocked = origin.is_some_and(|at| {
         !world.releases.attempts.contains_key(&at)
             && world.releases.bugs.get(&at.next()) == Some(&attempt.from)
@@ -121,7 +129,7 @@ fn count_activation(world: &mut World, attempt: &Attempt, revision: Revision, or
 }
 
 /// Gives the positions from `first` on to `revision`. Only a replay may take over an acknowledged command, and it must
-/// not change the decision.
+/// not change the decision, unless the administrator has accepted that.
 fn activate(world: &mut World, attempt: &Attempt, revision: Revision, first: Position) {
     let earliest = world.models[ROLLING].active_from();
     if first < earliest {
@@ -138,7 +146,7 @@ fn activate(world: &mut World, attempt: &Attempt, revision: Revision, first: Pos
     }
     if revision.rules == attempt.from.rules {
         world.releases.acknowledged.extend(taken.into_iter().map(|(at, (_, body))| (at, (revision, body))));
-    } else if let Some(at) = taken.keys().next() {
+    } else if let Some(at) = taken.keys().find(|at| Some(**at) > world.releases.accepted_replay) {
         world.fail(&format!("a replay by {revision:?} changed the acknowledged decision at position {at}"));
     }
     world.models[ROLLING].activate(first, revision);

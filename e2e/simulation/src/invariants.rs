@@ -1,23 +1,31 @@
 //! The checks that run after every step. Those on deliveries, responses and events are made where these occur.
 
 use decree_sidecar::simulation::StoredSnapshot;
+use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 
 use crate::application::response;
 use crate::pod::Pod;
 use crate::scenario::{CLASSES, ROLLING};
-use crate::sharing;
 use crate::world::World;
+use crate::{disputes, sharing};
 
 /// A Ready replica equals the model at its position. It may also hold later commands, each with its serial result.
+///
+/// An application with a defect has other results, but must have received the same commands.
 pub(crate) fn check_replica(pod: &Pod) {
-    let Some(next) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) else { return };
+    let Some(sidecar) = &pod.sidecar else { return };
     let mut world = pod.application.process.world.lock();
+    if world.damage[pod.class()].held.contains_key(pod.name()) {
+        disputes::observe_progress(&mut world, pod.class(), pod.name(), sidecar.next_position());
+    }
+    let Some(next) = sidecar.serving_before() else { return };
     let container = pod.application.container.lock();
-    let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
+    let Some(instance) = container.running.as_ref() else { return };
+    sharing::check_source(&mut world, pod.name(), pod.class(), instance);
     if world.scenario.shares_state
         && pod.class() == ROLLING
-        && let Some(activation) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.activation())
+        && let Some(activation) = sidecar.activation()
     {
         sharing::check_secret(&mut world, pod.name(), activation, instance.secret);
     }
@@ -25,7 +33,11 @@ pub(crate) fn check_replica(pod: &Pod) {
     let state = &instance.state;
     let expected = model.before(next);
     let is_serial = |(at, hash): &(Position, u64)| model.hash_at(*at) == Some(*hash);
-    if !state.strip_prefix(expected).is_some_and(|later| later.iter().all(is_serial)) {
+    let is_correct = match instance.last_defect() {
+        Some(_) => instance.applied.range(..next).eq(expected.iter().map(|(at, _)| at)),
+        None => state.strip_prefix(expected).is_some_and(|later| later.iter().all(is_serial)),
+    };
+    if !is_correct {
         let positions =
             |state: &[(Position, u64)]| state.iter().map(|(position, _)| position.0).collect::<Vec<_>>();
         let state = positions(state);
@@ -37,11 +49,26 @@ pub(crate) fn check_replica(pod: &Pod) {
     }
 }
 
-/// A replica that is Ready at the end of a run holds every decision that a client got, whatever the model says.
+/// Only a difference is reported as one. A failed state check is none.
+pub(crate) fn check_reports(pod: &Pod) {
+    let mut world = pod.application.process.world.lock();
+    if pod.reports(reason::DISPUTED) && !world.may_have_diverged(pod.class()) {
+        world.fail(&format!(
+            "all agents have the same state, but {} reports {:?}",
+            pod.name(),
+            pod.troubles()
+        ));
+    }
+}
+
+/// A replica that is Ready at the end of a run holds every decision that a client got, whatever the model says,
+/// unless it has restored a wrong state that its class has adopted.
 pub(crate) fn check_acknowledged(pod: &Pod) {
     let mut world = pod.application.process.world.lock();
     let container = pod.application.container.lock();
-    if pod.class() != ROLLING || world.damage[ROLLING].prevents_recovery() {
+    if pod.class() != ROLLING
+        || container.running.as_ref().is_some_and(|instance| instance.inherited.is_some())
+    {
         return;
     }
     let state = container.running.as_ref().map(|instance| instance.state.as_slice()).unwrap_or_default();
@@ -79,13 +106,13 @@ pub(crate) fn check_rebuilds(world: &mut World) {
         let mut usable = world.snapshots.iter().filter(is_usable).peekable();
         let is_left_with_damage =
             usable.peek().is_some_and(|oldest| !skipped.is_empty() || oldest.position.next() == active_from);
-        if usable.any(|snapshot| damaged.is_none_or(|file| !snapshot.objects.contains(file))) {
+        if usable.any(|snapshot| damaged.is_none_or(|file| !snapshot.objects.contains(&file.name))) {
             continue;
         }
         // Nobody can know that a file is damaged before it is read.
-        world.damage[class].is_stranded |= is_left_with_damage;
-        if !world.damage[class].is_stranded {
-            world.fail(&format!("class {name} cannot rebuild without the log before position {start}"));
+        match &mut world.damage[class].file {
+            Some(file) if is_left_with_damage || file.is_needed => file.is_needed = true,
+            _ => world.fail(&format!("class {name} cannot rebuild without the log before position {start}")),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Appends to the in-memory log on simulated time, and keeps the models and the votes up to date.
+//! Appends to the in-memory log on simulated time, and keeps the models and the disputes up to date.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_sidecar::log::memory::MemoryLog;
@@ -10,19 +11,25 @@ use decree_wire::control::Control;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::snapshot::{SnapshotEntry, Step};
 
+use crate::damage::Subject;
 use crate::model::KEY_ATTRIBUTE;
 use crate::process::Process;
-use crate::world::{Vote, World};
-use crate::{handovers, subscriptions};
+use crate::scenario::class_named;
+use crate::world::World;
+use crate::{disputes, handovers, subscriptions};
 
 pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
+    commit(world, entry, simulation::now())
+}
+
+/// Appends an entry that has been under way since `sent`.
+fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
     let record = entry.record().expect("the entry fits in a record");
     world.fingerprint(record.value.as_deref().unwrap_or_default());
     let position = world.log.append_record(record, simulation::now().as_millis() as i64);
-    world.shared.last = position;
     match entry {
         NewEntry::Command(record) if record.is_subscription_record() => {
-            subscriptions::observe(world, position, record)
+            subscriptions::observe(world, position, record, sent)
         }
         NewEntry::Command(command) => {
             // The letters before a key's number vary only in their spelling.
@@ -38,14 +45,16 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
                 );
             }
         }
-        NewEntry::Control(Control::Snapshot(SnapshotEntry { agent, step, .. })) => {
+        NewEntry::Control(Control::Snapshot(SnapshotEntry { agent, class, step, .. })) => {
             tracing::info!(%position, "appended {step:.12?}");
-            if let Step::Digest { round, .. } = step {
-                let has_lost_state = world.damaged_pods.contains(agent);
-                world.votes.push(Vote { round: *round, agent: agent.clone(), has_lost_state });
+            if let Step::Digest { round, hash } = step
+                && let Some(class) = class_named(class)
+            {
+                disputes::observe(world, class, position, (Subject::Vote, *round), agent, hash.clone());
             }
         }
         NewEntry::Control(Control::Barrier(barrier)) => {
+            disputes::observe_note(world, position, &barrier.agent);
             handovers::observe(world, position, &barrier.agent);
             subscriptions::observe_note(world, position, &barrier.agent);
         }
@@ -65,9 +74,10 @@ pub(crate) struct Connection {
 impl Log for Connection {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
         self.log.head().await?;
+        let sent = simulation::now();
         let appending = self.process.perform("crashes at a log append", || {
             let mut world = self.process.world.lock();
-            let position = append(&mut world, entry);
+            let position = commit(&mut world, entry, sent);
             let rate = world.scenario.delivery_failure_rate;
             if world.injects(rate) {
                 Err(Error::Unknown("the acknowledgment was lost".into()))

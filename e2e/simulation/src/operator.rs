@@ -9,7 +9,7 @@ use decree_wire::control::Control;
 use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
-use crate::scenario::{CLASSES, KeyUpgrade, ROLLING, Scenario};
+use crate::scenario::{CLASSES, ClassId, KeyUpgrade, ROLLING, Scenario};
 use crate::world::World;
 use crate::{log, subscriptions};
 
@@ -62,6 +62,12 @@ impl Operator {
     pub(crate) fn set_handovers(&mut self, world: &mut World, are_on: bool) {
         world.scenario.are_handovers_off = !are_on;
         world.releases.is_claimed = false;
+        self.settings = append_settings(world);
+    }
+
+    /// Raises the annotation `decree.dev/reset-digests`. It spares the other class, whose disputes must last.
+    pub(crate) fn reset_digests(&mut self, world: &mut World, class: ClassId) {
+        world.scenario.classes[class].digest_generation += 1;
         self.settings = append_settings(world);
     }
 

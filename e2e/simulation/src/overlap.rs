@@ -64,14 +64,14 @@ impl InFlight {
 }
 
 /// The state in a snapshot or a state check is that of a prefix of the log.
-pub(crate) fn check_export(world: &mut World, pod: &str, class: ClassId, state: &[(Position, u64)]) {
-    let Some((last, _)) = state.last() else { return };
-    if world.scenario.classes[class].concurrency.is_none() || world.damage[class].has_lost_state {
+pub(crate) fn check_export(world: &mut World, pod: &str, class: ClassId, applied: &BTreeSet<Position>) {
+    let Some(last) = applied.last() else { return };
+    if world.scenario.classes[class].concurrency.is_none() {
         return;
     }
     world.count("exports at a quiet point");
-    let is_missing = |at: &Position| state.binary_search_by_key(at, |(position, _)| *position).is_err();
-    let missing = world.models[class].before(*last).iter().map(|(at, _)| *at).find(is_missing);
+    let missing =
+        world.models[class].before(*last).iter().map(|(at, _)| *at).find(|at| !applied.contains(at));
     if let Some(missing) = missing {
         world.fail(&format!("{pod} exported a state with position {last} but without {missing}"));
     }

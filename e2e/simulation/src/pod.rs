@@ -9,12 +9,14 @@ use std::time::Duration;
 use decree_sidecar::simulation::{self, CrashPoint, Sidecar, Surroundings};
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::Skips;
-use decree_wire::heartbeat::Heartbeat;
+use decree_wire::heartbeat::{Heartbeat, Trouble};
 use decree_wire::rollout::Rollout;
 use tempfile::TempDir;
 use tracing::Span;
 
 use crate::application::Application;
+use crate::damage::Defect;
+use crate::instance::Instance;
 use crate::model::Revision;
 use crate::process::Process;
 use crate::scenario::{CLASSES, ClassId};
@@ -41,6 +43,8 @@ pub(crate) struct Pod {
     shutdown: Option<Rc<Cell<bool>>>,
     /// The last heartbeat, and when it was sent.
     pub(crate) heartbeat: Option<(Heartbeat, Duration)>,
+    /// No container starts before this time.
+    pub(crate) starts_at: Duration,
     pub(crate) span: Span,
     directory: TempDir,
 }
@@ -71,6 +75,7 @@ impl Pod {
             rollout: None,
             shutdown: None,
             heartbeat: None,
+            starts_at: Duration::ZERO,
             directory: directory.expect("create a temporary directory"),
         }
     }
@@ -85,6 +90,32 @@ impl Pod {
 
     pub(crate) fn revision(&self) -> Revision {
         self.application.revision
+    }
+
+    /// Whether its application is running and meets a condition.
+    pub(crate) fn has_instance(&self, condition: impl FnOnce(&Instance) -> bool) -> bool {
+        self.application.container.lock().running.as_ref().is_some_and(condition)
+    }
+
+    /// The running application's own defect.
+    pub(crate) fn defect(&self) -> Option<Defect> {
+        let id = self.application.container.lock().running.as_ref()?.defect?;
+        Some(self.application.process.world.lock().damage[self.class()].defects[id].clone())
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.sidecar
+            .as_ref()
+            .is_some_and(|sidecar| sidecar.serving_before().is_some() && sidecar.activation().is_some())
+    }
+
+    /// The troubles in its last heartbeat.
+    pub(crate) fn troubles(&self) -> &[Trouble] {
+        self.heartbeat.as_ref().map_or(&[], |(heartbeat, _)| &heartbeat.troubles)
+    }
+
+    pub(crate) fn reports(&self, reason: &str) -> bool {
+        self.troubles().iter().any(|trouble| trouble.reason == reason)
     }
 
     /// Deletes the pod, and returns the task that shuts its sidecar down. Its containers no longer restart.

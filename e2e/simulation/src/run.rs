@@ -19,7 +19,10 @@ use crate::scenario::ROLLING;
 use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
-use crate::{divergence, event_requests, handover_crashes, invariants, sharing_crashes, subscriptions};
+use crate::{
+    divergence, event_requests, handover_crashes, invariants, resyncs, sharing, sharing_crashes,
+    subscriptions,
+};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults, from the last new remedy.
@@ -49,7 +52,7 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         if world.scenario.has_events { vec![Topic::default(), Topic::default()] } else { Vec::new() };
     let mut cluster = Cluster::new(Arc::new(Mutex::new(world)));
     if cluster.world.lock().scenario.shares_first_start {
-        divergence::configure(&mut cluster);
+        resyncs::configure(&mut cluster);
     }
     let workload = Workload::new(&mut cluster);
     let factor = if cluster.world.lock().scenario.has_revisions(ROLLING) { ROLLOUT_TIME_FACTOR } else { 1 };
@@ -123,7 +126,8 @@ impl Run {
         }
         let is_releasing =
             self.workload.as_ref().is_some_and(|workload| workload.is_releasing(&self.cluster));
-        divergence::tick(&mut self.cluster, is_releasing);
+        divergence::tick(&mut self.cluster);
+        resyncs::tick(&mut self.cluster, is_releasing);
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
         event_requests::tick(&self.cluster);
@@ -134,8 +138,7 @@ impl Run {
         }
         for pod in &self.cluster.pods {
             invariants::check_replica(pod);
-        }
-        for pod in &self.cluster.pods {
+            invariants::check_reports(pod);
             count_readiness_with_blocked_key(pod);
         }
         self.verdict()?;
@@ -164,8 +167,14 @@ impl Run {
 
     /// Amid the other faults, a restart ends most divergences before their resync does, and few meet a release.
     async fn diverge_once_more(&mut self, clients: &mut Clients) -> Result<(), String> {
-        divergence::diverge(&self.cluster);
-        self.cluster.world.lock().shared.late_crashes = 2;
+        if self.cluster.once_in(3)
+            && let Some(index) = self.cluster.pods.iter().position(|pod| pod.class() == ROLLING)
+        {
+            divergence::lose_state(&self.cluster, index);
+        } else {
+            divergence::diverge(&self.cluster);
+        }
+        self.cluster.world.lock().shared.late_faults = 2;
         let is_claimed = self.cluster.world.lock().releases.is_claimed;
         if let Some(workload) = &mut self.workload
             && is_claimed
@@ -216,33 +225,41 @@ impl Run {
         Ok(())
     }
 
-    /// Describes a rollout, an agent, a topic or a subscription that has not converged, unless a fault excuses that.
+    /// Whether the pod has a state from before a resync, or a defect that a comparison with another pod shows.
+    fn needs_repair(&self, pod: &Pod) -> bool {
+        let defect = pod.defect();
+        let world = self.cluster.world.lock();
+        let class = &world.scenario.classes[pod.class()];
+        let is_visible = defect.is_some_and(|defect| {
+            !defect.is_adopted
+                && class.agents > 1
+                && (class.has_state_check || defect.wrong_digest_from.is_some())
+        });
+        is_visible
+            || pod.class() == ROLLING
+                && pod.has_instance(|instance| sharing::missed_resync(&world, instance).is_some())
+    }
+
+    /// Describes a rollout, an agent, a topic or a subscription that has not converged.
     fn laggard(&self) -> Option<String> {
         let unfinished = self.workload.as_ref().filter(|workload| !workload.is_finished(&self.cluster));
-        let world = self.cluster.world.lock();
-        if let Some(workload) = unfinished
-            && !world.damage[ROLLING].prevents_recovery()
-        {
+        if let Some(workload) = unfinished {
             let heartbeats = self.cluster.pods.iter().filter_map(|pod| pod.heartbeat.as_ref());
             let troubles: Vec<_> =
                 heartbeats.map(|(heartbeat, _)| (&heartbeat.pod, &heartbeat.troubles)).collect();
             return Some(format!("the rollout of {workload:?} is not finished: {troubles:?}"));
         }
-        if let Some(pod) = divergence::diverged(&self.cluster)
-            && !world.damage[ROLLING].prevents_recovery()
-        {
+        if let Some(pod) = self.cluster.pods.iter().find(|pod| self.needs_repair(pod)) {
             let reports =
                 self.cluster.pods.iter().filter_map(|pod| pod.heartbeat.as_ref()?.0.rollout.as_ref());
             let failures: Vec<_> = reports.filter_map(|report| report.resync_failure.as_ref()).collect();
-            return Some(format!("{pod} is still diverged: {failures:?}"));
+            return Some(format!("{} is still diverged: {failures:?}, {:?}", pod.name(), pod.troubles()));
         }
+        let world = self.cluster.world.lock();
         let laggard = self.cluster.pods.iter().find_map(|pod| {
             let end = world.models[pod.class()].state().last().map_or(Position(0), |(last, _)| last.next());
-            let damage = &world.damage[pod.class()];
             let cursor = self.topics.get(pod.class()).map(|topic| topic.cursor);
-            if damage.prevents_recovery() {
-                None
-            } else if pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) < Some(end) {
+            if pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) < Some(end) {
                 let troubles = pod.heartbeat.as_ref().map(|(heartbeat, _)| &heartbeat.troubles);
                 Some(format!("{} is not Ready at position {end}: {troubles:?}", pod.name()))
             } else if let Some(cursor) = cursor.filter(|cursor| *cursor < end) {

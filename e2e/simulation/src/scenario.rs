@@ -12,7 +12,7 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
     CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
-    ORIGIN_LEVEL, RECORDING_LEVEL, SCRIPTS_LEVEL, Settings,
+    RECORDING_LEVEL, RESYNC_LEVEL, SCRIPTS_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -41,6 +41,10 @@ pub(crate) type ClassId = usize;
 /// The class that gets new revisions, in a run with rollouts.
 pub(crate) const ROLLING: ClassId = 0;
 
+pub(crate) fn class_named(name: &str) -> Option<ClassId> {
+    CLASSES.iter().position(|class| *class == name)
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
     pub(crate) agents: usize,
@@ -60,11 +64,18 @@ pub(crate) struct Class {
     pub(crate) makes_calls: bool,
     /// It aborts its responses to some commands, unless it takes batches.
     pub(crate) aborts: bool,
+    /// How often its digests were reset.
+    pub(crate) digest_generation: u64,
 }
 
 impl Class {
     pub(crate) fn aborts_at(&self, position: Position) -> bool {
         self.aborts && position.0 % 30 == 10
+    }
+
+    /// Whether a wrong result of the command at `position` changes the digest.
+    pub(crate) fn digest_covers_state_at(&self, position: Position) -> bool {
+        !self.is_opaque && !self.idempotent && !self.aborts_at(position)
     }
 }
 
@@ -114,6 +125,10 @@ pub(crate) struct Scenario {
     pub(crate) crash_rate: f64,
     /// The probability that a delivery fails or is in doubt.
     pub(crate) delivery_failure_rate: f64,
+    /// The probability that a load or a state check fails.
+    pub(crate) transfer_failure_rate: f64,
+    /// The probability in a tick that an application loses its state, on top of `fault_rate`.
+    pub(crate) state_loss_rate: f64,
     /// The probability of any other fault in a tick.
     pub(crate) fault_rate: f64,
     /// The probability that a command is poison for at least one class.
@@ -148,6 +163,7 @@ impl Scenario {
             is_opaque: rng.bool(),
             makes_calls: rng.u8(..4) == 0,
             aborts: rng.u8(..3) == 0,
+            digest_generation: 0,
         };
         Self {
             subscriptions: Vec::new(),
@@ -167,6 +183,8 @@ impl Scenario {
             delivery_failure_rate: pick(rng, [0.0, 0.003, 0.02]),
             fault_rate: pick(rng, [0.01, 0.04, 0.1]),
             poison_rate: pick(rng, [0.0, 0.02]),
+            transfer_failure_rate: pick(rng, [0.0, 0.0, 0.1]),
+            state_loss_rate: pick(rng, [0.0, 0.03]),
             has_poison_events: false,
             are_handovers_off: false,
             shares_state: false,
@@ -279,6 +297,7 @@ impl Scenario {
         let classes = CLASSES.iter().zip(&self.classes).enumerate().map(|(id, (name, class))| {
             let &Class { idempotent, max_attempts, makes_calls, .. } = class;
             let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
+            settings.digest_generation = class.digest_generation;
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id) && !self.are_handovers_off;
             settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
@@ -297,8 +316,8 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
+                _ if self.shares_state => RESYNC_LEVEL,
                 _ if self.key_upgrade == KeyUpgrade::Done => SCRIPTS_LEVEL,
-                _ if self.shares_state => ORIGIN_LEVEL,
                 _ if self.has_subscriptions() => EVENT_CONTROLS_LEVEL,
                 (Some(_), _) => CONCURRENCY_LEVEL,
                 (None, Some(_)) => HANDOVER_LEVEL,

@@ -1,8 +1,11 @@
-//! What a run remembers about origins, first starts and resyncs.
+//! What a run remembers about exports, origins, first starts and resyncs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use decree_wire::position::Position;
+
+use crate::damage::DefectId;
 
 /// What the log and the applications have shown so far.
 #[derive(Debug, Default)]
@@ -11,25 +14,42 @@ pub(crate) struct SharedStates {
     pub(crate) secrets: BTreeMap<u32, u64>,
     /// The active revision's own origin: its position, and the `Begin` entry of its handover.
     pub(crate) origin: Option<(Position, Position)>,
-    /// The `Begin` entry of each completed resync.
-    pub(crate) resyncs: Vec<Position>,
-    /// The pods that have ever diverged. A sidecar keeps its pending events until it notices a restart.
-    pub(crate) diverged: BTreeSet<String>,
-    /// The position of the last entry.
-    pub(crate) last: Position,
-    /// How many crashes may still follow a step after the other faults have ended.
-    pub(crate) late_crashes: u32,
+    /// Every export of either class, in order.
+    pub(crate) exports: Vec<Export>,
+    /// The `Begin` entry and the export of each completed resync.
+    pub(crate) resyncs: BTreeMap<Position, ExportId>,
+    /// The resyncs that began when only the chosen pod was running.
+    pub(crate) lone_resyncs: BTreeSet<Position>,
+    /// Since when each pod has served without a break.
+    pub(crate) serving_since: BTreeMap<String, Duration>,
+    /// How many faults may still strike these steps after the other faults have ended.
+    pub(crate) late_faults: u32,
     /// The steps since the last opportunity for a crash, each with the pod that provides the state.
     pub(crate) steps: Vec<(SharingStep, String)>,
 }
 
-/// How an application has diverged.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Drift {
-    /// Changes its rules.
-    pub(crate) bits: u64,
-    /// The log's last position at that time.
-    pub(crate) since: Position,
+/// An index into [`SharedStates::exports`].
+pub(crate) type ExportId = usize;
+
+/// One response to `snapshot.http.save`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Export {
+    pub(crate) pod: String,
+    pub(crate) defect: Option<DefectId>,
+    /// The `Begin` entry of the resync that it was taken for.
+    pub(crate) resync: Option<Position>,
+    pub(crate) flaw: Option<Flaw>,
+    /// The pods that have loaded it, and those that have then responded to a state check.
+    pub(crate) loaded_by: BTreeSet<String>,
+    pub(crate) checked_by: BTreeSet<String>,
+}
+
+/// Why no pod can restore an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    Unloadable,
+    /// It lacks something that the state check shows.
+    Incomplete,
 }
 
 /// The steps that [`crate::handover_crashes`] does not know. Each is a note in the log, or a snapshot's manifest.

@@ -2,7 +2,6 @@
 
 use crate::cluster::Cluster;
 use crate::scenario::ROLLING;
-use crate::world::World;
 
 /// The probability that a party crashes at a step.
 const CRASH_RATE: f64 = 0.12;
@@ -39,7 +38,9 @@ pub(crate) fn inject(cluster: &mut Cluster) {
             let victim = cluster.pods.iter().position(|pod| {
                 pod.class() == ROLLING && pod.sidecar.is_some() && (pod.name() == provider) == is_provider
             });
-            let Some(victim) = victim.filter(|_| is_due(&mut cluster.world.lock())) else { continue };
+            let Some(victim) = victim.filter(|_| cluster.world.lock().injects_late(CRASH_RATE)) else {
+                continue;
+            };
             tracing::info!("{name}");
             cluster.world.lock().count(name);
             if party % 2 == 0 {
@@ -51,13 +52,4 @@ pub(crate) fn inject(cluster: &mut Cluster) {
             }
         }
     }
-}
-
-fn is_due(world: &mut World) -> bool {
-    if world.has_faults {
-        return world.injects(CRASH_RATE);
-    }
-    let is_due = world.shared.late_crashes > 0 && world.rng.f64() < CRASH_RATE;
-    world.shared.late_crashes -= u32::from(is_due);
-    is_due
 }

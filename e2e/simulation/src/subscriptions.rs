@@ -7,6 +7,7 @@ use decree_wire::command::Command;
 use decree_wire::position::Position;
 
 use crate::application::response;
+use crate::disputes;
 use crate::feed::Feed;
 use crate::scenario::{ClassId, Route};
 use crate::world::World;
@@ -14,8 +15,9 @@ use crate::world::World;
 /// Longer than any interval between the ballots of an agent that has work.
 const IDLE_AFTER: Duration = Duration::from_secs(12);
 
-/// Takes the record at `at`. One that continues the cursor must have exactly the model's events for its range.
-pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
+/// Takes the record at `at`, which has been under way since `sent`. One that continues the cursor must have exactly the
+/// model's events for its range.
+pub(crate) fn observe(world: &mut World, at: Position, record: &Command, sent: Duration) {
     world.last_subscription_entry = simulation::now();
     let Some(AppendedEvents { subscription, agent, causes, events }) = AppendedEvents::read(record) else {
         tracing::info!(position = %at, "appended a sender's progress or a request");
@@ -42,18 +44,25 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
     let model = &world.models[source];
     let commands = model.before(causes.end).iter().filter(|(cause, _)| causes.contains(cause));
     let expected: Vec<_> = commands.map(|(cause, hash)| (*cause, response(class, *hash))).collect();
-    let is_correct = causes.end <= at
-        && expected.len() == events.len()
-        && expected.iter().zip(&events).all(|((cause, body), event)| {
-            *cause == event.cause && (*body == event.data || class.aborts_at(*cause) && event.data.is_empty())
-        });
-    if !is_correct && world.shared.diverged.contains(&agent) {
-        // Agents that are silent or catching up do not count, so it was its class's majority.
-        world.count("events of a diverged agent that was alone");
-    } else if !is_correct {
+    let is_complete = causes.end <= at
+        && expected.iter().map(|(cause, _)| *cause).eq(events.iter().map(|event| event.cause));
+    let is_right = |event: &SelectedEvent| {
+        expected.contains(&(event.cause, event.data.clone()))
+            || class.aborts_at(event.cause) && event.data.is_empty()
+    };
+    let wrong: Vec<_> = events.iter().filter(|event| !is_right(event)).collect();
+    if !is_complete {
         world.fail(&format!(
             "{agent} appended {events:?} for {causes:?} of subscription {subscription} at position {at}, instead of {expected:?}"
         ));
+    }
+    for SelectedEvent { cause, data, .. } in wrong {
+        match disputes::check_wrong_event(world, source, &agent, *cause, data, sent) {
+            Ok(()) => world.count("wrong events before a dispute, or from an adopted state"),
+            Err(why) => world.fail(&format!(
+                "{agent} appended a wrong event for position {cause} at {at}, although {why}"
+            )),
+        }
     }
     if !withheld.is_empty() {
         world.count("events withheld");
@@ -143,9 +152,8 @@ pub(crate) fn unfinished(world: &World, class: ClassId, sidecar: &Sidecar) -> Op
 
 /// Call it once every subscription is finished, when no sidecar is running. Nothing may be sent from then on.
 pub(crate) fn settle(world: &mut World) {
-    let is_intact = world.damage.iter().all(|damage| !damage.prevents_recovery());
     for feed in world.feeds.values_mut() {
-        feed.is_settled = is_intact;
+        feed.is_settled = true;
     }
     world.last_subscription_entry = simulation::now();
 }

@@ -8,7 +8,7 @@ use decree_wire::position::Position;
 
 use crate::process::Process;
 use crate::scenario::{ClassId, ROLLING, UPSTREAM};
-use crate::world::{CallId, World};
+use crate::world::{Attempt, CallId, World};
 
 /// The request that fails during an outage. The others show that a retry does not repeat what has succeeded.
 const FRAGILE: &str = "b";
@@ -30,11 +30,7 @@ pub(crate) async fn consult(
 /// Whether a revision with other requests may have replayed the command. The calls of either one close the other's.
 fn is_contested(world: &World, call: CallId) -> bool {
     let (class, position, ..) = call;
-    class == ROLLING
-        && world
-            .releases
-            .replays_of(position)
-            .any(|replay| replay.to.is_some_and(|to| to.rules != replay.from.rules))
+    class == ROLLING && world.releases.replays_of(position).any(Attempt::changes_rules)
 }
 
 async fn call(process: &Process, upstreams: &RecordedUpstreams, id: CallId, request: &str) -> bool {
@@ -71,7 +67,8 @@ async fn call(process: &Process, upstreams: &RecordedUpstreams, id: CallId, requ
         Ok((_, answer)) if *world.answers.entry(id).or_insert_with(|| answer.clone()) == answer => {
             world.count("recorded responses");
         }
-        Err(CallError::Trimmed) => {}
+        // The agent has fallen behind the log's start, and rebuilds its application.
+        Err(CallError::Trimmed) if world.log_start > Position(0) => {}
         // An agent whose configuration is stale can deliver a command that the others never received.
         Err(_) if world.models[id.0].skipped().contains(&id.1) => {}
         Err(_) if is_contested(&world, id) => world.count("calls closed by another revision"),

@@ -31,12 +31,10 @@ pub(crate) struct Workload {
     strategy: Strategy,
     /// The revision to roll out again once the active one is back.
     postponed: Option<Revision>,
-    /// A fix was released without a handover.
-    has_replayed_fix: bool,
 }
 
 fn pods(cluster: &Cluster) -> impl Iterator<Item = &Pod> {
-    cluster.pods.iter().filter(|pod| pod.class() == ROLLING)
+    cluster.members(ROLLING)
 }
 
 fn heartbeats(cluster: &Cluster, revision: Revision) -> impl Iterator<Item = &Heartbeat> {
@@ -59,7 +57,6 @@ impl Workload {
             previous: Revision::default(),
             strategy: Strategy::Rolling,
             postponed: None,
-            has_replayed_fix: false,
         };
         workload.write_secret(cluster);
         Some(workload)
@@ -71,9 +68,7 @@ impl Workload {
             (world.releases.is_claimed, world.has_faults)
         };
         self.repair(cluster);
-        if !has_faults {
-            replace_diverged(cluster);
-        } else if is_claimed && self.postponed.is_none() {
+        if has_faults && is_claimed && self.postponed.is_none() {
             self.change(cluster);
         }
         if cluster.once_in(2) {
@@ -105,7 +100,6 @@ impl Workload {
     /// Lets a fix take over without a handover. It replays the commands of the active revision.
     pub(crate) fn replay_fix(&mut self, cluster: &mut Cluster) {
         let revision = self.release_fix(cluster);
-        self.has_replayed_fix = true;
         while let Some(index) = cluster.pods.iter().position(|pod| pod.class() == ROLLING) {
             cluster.remove_pod(index);
         }
@@ -138,13 +132,7 @@ impl Workload {
         let is_claimed = world.releases.is_claimed;
         let are_handovers_on = !world.scenario.are_handovers_off;
         drop(world);
-        // An agent that misses a call, which another revision's replay has closed, is ready but claims nothing.
-        let mut troubles = heartbeats(cluster, self.wanted).flat_map(|heartbeat| &heartbeat.troubles);
-        let is_suspect = troubles.any(|trouble| trouble.reason == reason::NOT_DETERMINISTIC);
-        self.postponed.is_none()
-            && self.is_rolled_out(cluster)
-            && are_handovers_on
-            && (is_claimed || self.has_replayed_fix && is_suspect)
+        self.postponed.is_none() && self.is_rolled_out(cluster) && are_handovers_on && is_claimed
     }
 
     fn is_rolled_out(&self, cluster: &Cluster) -> bool {
@@ -262,17 +250,5 @@ impl Workload {
         if updated < self.replicas && live < self.replicas + self.settings.max_surge && !must_wait {
             cluster.add_pod(ROLLING, self.wanted);
         }
-    }
-}
-
-/// Replaces a pod whose application has silently lost its state, because it may deny every handover a majority.
-fn replace_diverged(cluster: &mut Cluster) {
-    if cluster.world.lock().scenario.shares_state {
-        return;
-    }
-    let is_damaged =
-        |pod: &Pod| pod.class() == ROLLING && cluster.world.lock().damaged_pods.contains(pod.name());
-    if let Some(index) = cluster.pods.iter().position(is_damaged) {
-        cluster.replace_pod(index);
     }
 }

@@ -12,11 +12,12 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::damage::Damage;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, KEYED_SEEDS, KeyUpgrade, ONLY_COMBINED_FROM, SHARING_PERIOD, SHARING_SEEDS,
-    SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
+    COMBINED_SEEDS, ClassId, KEYED_SEEDS, KeyUpgrade, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD,
+    SHARING_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
 
@@ -38,33 +39,6 @@ impl Report {
         }
         self.fingerprint ^= other.fingerprint;
     }
-}
-
-/// The faults that a class has suffered, and what they excuse.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Damage {
-    /// One of its applications has silently lost its state.
-    pub(crate) has_lost_state: bool,
-    /// Such an application has provided a snapshot that the class could not tell from a correct one.
-    pub(crate) has_undetectable_snapshot: bool,
-    /// The snapshot file that was damaged.
-    pub(crate) file: Option<String>,
-    /// A skip or a handover has left it only with the snapshot that the damaged file belongs to.
-    pub(crate) is_stranded: bool,
-}
-
-impl Damage {
-    pub(crate) fn prevents_recovery(&self) -> bool {
-        self.is_stranded || self.has_undetectable_snapshot
-    }
-}
-
-/// An agent's vote on a snapshot.
-#[derive(Debug)]
-pub(crate) struct Vote {
-    pub(crate) round: Position,
-    pub(crate) agent: String,
-    pub(crate) has_lost_state: bool,
 }
 
 /// A recorded call: its class, its command, its number within that, and the rules that worded its request.
@@ -90,6 +64,10 @@ pub(crate) struct Attempt {
 impl Attempt {
     pub(crate) fn is_replay(&self) -> bool {
         self.voters == 0
+    }
+
+    pub(crate) fn changes_rules(&self) -> bool {
+        self.to.is_some_and(|to| to.rules != self.from.rules)
     }
 }
 
@@ -124,6 +102,8 @@ pub(crate) struct Releases {
     pub(crate) attempts: BTreeMap<Position, Attempt>,
     /// The responses that clients got, and from which revision.
     pub(crate) acknowledged: BTreeMap<Position, (Revision, Bytes)>,
+    /// A replay may change the decisions up to this position.
+    pub(crate) accepted_replay: Option<Position>,
     /// The commands that are poison for one revision.
     pub(crate) bugs: BTreeMap<Position, Revision>,
     /// The steps since the last opportunity for a crash.
@@ -131,6 +111,12 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
+    /// The `Begin` entry of the resync that `pod` has stopped for, until that ends.
+    pub(crate) fn resync_from(&self, pod: &str) -> Option<Position> {
+        let (begin, attempt) = self.attempts.iter().rfind(|(_, attempt)| !attempt.stops.is_empty())?;
+        (!attempt.has_ended && attempt.chosen.as_deref() == Some(pod)).then_some(*begin)
+    }
+
     /// The attempts whose agent may have replayed the command at `position`.
     pub(crate) fn replays_of(&self, position: Position) -> impl Iterator<Item = &Attempt> {
         self.attempts.range(position..).map(|(_, attempt)| attempt).filter(|attempt| attempt.is_replay())
@@ -147,10 +133,6 @@ pub(crate) struct World {
     pub(crate) fixes: BTreeMap<(ClassId, Position), usize>,
     pub(crate) log: MemoryLog,
     pub(crate) log_start: Position,
-    /// The votes in the log, in order.
-    pub(crate) votes: Vec<Vote>,
-    /// The pods whose application has ever silently lost its state.
-    pub(crate) damaged_pods: BTreeSet<String>,
     pub(crate) objects: BTreeMap<String, Bytes>,
     /// Every snapshot that was ever stored.
     pub(crate) snapshots: Vec<StoredSnapshot>,
@@ -211,8 +193,6 @@ impl World {
             fixes: BTreeMap::new(),
             log: MemoryLog::new(),
             log_start: Position(0),
-            votes: Vec::new(),
-            damaged_pods: BTreeSet::new(),
             objects: BTreeMap::new(),
             snapshots: Vec::new(),
             is_bucket_down: false,
@@ -242,6 +222,22 @@ impl World {
     /// Whether to inject a fault that has this probability.
     pub(crate) fn injects(&mut self, probability: f64) -> bool {
         self.has_faults && self.rng.f64() < probability
+    }
+
+    /// The same for a fault of a resync or an origin. A few of those follow the end of the others.
+    pub(crate) fn injects_late(&mut self, probability: f64) -> bool {
+        if self.has_faults {
+            return self.injects(probability);
+        }
+        let is_due = self.shared.late_faults > 0 && self.rng.f64() < probability;
+        self.shared.late_faults -= u32::from(is_due);
+        is_due
+    }
+
+    /// Whether an application of the class has had a defect, or has replayed commands with other rules.
+    pub(crate) fn may_have_diverged(&self, class: ClassId) -> bool {
+        !self.damage[class].defects.is_empty()
+            || class == ROLLING && self.releases.replays_of(Position(0)).any(Attempt::changes_rules)
     }
 
     pub(crate) fn count(&mut self, what: &'static str) {
