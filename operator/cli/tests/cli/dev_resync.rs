@@ -269,10 +269,10 @@ fn the_chosen_copy_restarts_from_the_snapshot_too_and_a_later_divergence_is_repo
 
 #[test]
 fn a_restart_after_a_resync_without_commands_restores_the_chosen_state() {
-    for replicas in ["--replicas=3", "--replicas=1"] {
+    for copies in ["--agents=3", "--agents=1"] {
         let project = Project::new(http(), "Replay");
         project.configure(|spec| spec["agents"][0]["rollout"] = json!({}));
-        let session = start(project.path(), &["-f=engine.yaml", replicas, "--", "python3", ACCOUNTS, "code"]);
+        let session = start(project.path(), &["-f=engine.yaml", copies, "--", "python3", ACCOUNTS, "code"]);
         let chosen = agent(&session, 0).get("/state").unwrap();
         project.resync_from("agent-0");
         restart(&session, 0, |agent| agent.application_pid);
