@@ -2,7 +2,7 @@
 
 use decree_wire::position::Position;
 
-use super::Handover;
+use super::{Handover, View};
 use crate::replica::ports::admission::RestoreRules;
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::manifest::Manifest;
@@ -35,10 +35,7 @@ impl RestoreRules for Handover {
 
     /// Below level 20, an aborted resync left an ordinary snapshot, and the log may have been trimmed behind that.
     fn is_last_resort(&self, manifest: &Manifest) -> bool {
-        let view = self.view();
-        let open = view.stored_in(manifest).and_then(|stored| stored.revisions.open.as_ref());
-        let begin = open.filter(|open| open.request.resync.is_some()).map(|open| open.begin);
-        begin == Some(manifest.id.position) && begin != view.origin()
+        is_of_aborted_resync(&self.view(), manifest)
     }
 
     fn is_on_trial(&self, manifest: &Manifest) -> bool {
@@ -59,5 +56,38 @@ impl RestoreRules for Handover {
         // An imported revision counts as another, whatever its name.
         let is_imported = view.stored_in(manifest).is_none();
         stored.revisions.is_enabled && (stored.revision != view.own.revision || is_imported)
+    }
+}
+
+fn is_of_aborted_resync(view: &View, manifest: &Manifest) -> bool {
+    let open = view.stored_in(manifest).and_then(|stored| stored.revisions.open.as_ref());
+    let begin = open.filter(|open| open.request.resync.is_some()).map(|open| open.begin);
+    begin == Some(manifest.id.position) && begin != view.origin()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::protocol::revisions::StoredRevisions;
+    use crate::snapshot::manifest::tests::manifest;
+
+    #[test]
+    fn a_resync_from_below_level_20_is_the_last_resort_unless_it_was_activated_or_imported() {
+        let mut snapshot = manifest("a", 11);
+        let mut stored = StoredRevisions::enabled_at(snapshot.id.log.clone(), Position(12));
+        let open = json!({
+            "begin": 11, "time": 0, "agent": "b", "phase": {"saving": ["b", 11]}, "votes": [],
+            "request": {"revision": null, "generation": 0, "voters": 1, "resync": {"pod": "b"}},
+        });
+        stored.revisions.open = from_value(open).unwrap();
+        snapshot.revisions = Some(Box::new(stored));
+        for (origin, first, expected) in [(None, 0, true), (Some(11), 0, false), (None, 100, false)] {
+            let mut view = View::default();
+            view.revisions.active.origin = origin.map(Position);
+            view.own.first_position = Position(first);
+            assert_eq!(is_of_aborted_resync(&view, &snapshot), expected);
+        }
     }
 }
