@@ -220,6 +220,9 @@ impl Appender<'_> {
                 None if state.confirmed(facts) > Some(cursor.cause) && self.defers(state, cursor) => {
                     "this agent delivered their command twice, and another may have the first response"
                 }
+                None if facts.is_disputed && state.pending.has_uncompared() => {
+                    "this agent is disputed, and no digest covers them; see the Diverged condition"
+                }
                 None => &format!(
                     "no majority of the class's agents has the same digest for them; {NO_MAJORITY_REMEDY}"
                 ),

@@ -6,7 +6,7 @@ use decree_wire::control::Control;
 use decree_wire::document::skips::Place;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
-use decree_wire::settings::Settings;
+use decree_wire::settings::{DigestOf, Settings};
 use decree_wire::subscription::Subscription;
 
 use super::Subscriptions;
@@ -125,6 +125,7 @@ fn add_command(state: &mut State, applied: &Applied) {
             && (subscription.selects_status(outcome.status) || is_redelivery(applied, outcome))
     };
     let candidates: Vec<_> = settings.class.extensions.subscriptions.iter().filter(may_select).collect();
+    let is_in_digest = applied.response.is_some();
     if !candidates.is_empty()
         && let Some(applied) = applied_command(applied, settings.log.level())
     {
@@ -132,5 +133,8 @@ fn add_command(state: &mut State, applied: &Applied) {
         let engine = settings.engine.origin.as_ref().map_or(&entry.role.engine, |origin| &origin.engine);
         let origin = Origin { engine: engine.clone(), class: entry.role.class.clone() };
         state.add_events(&candidates, &origin, command, &applied);
+        if !is_in_digest || settings.class.treatment(command).digest != DigestOf::Outcome {
+            state.pending.last_uncompared = Some(entry.position());
+        }
     }
 }

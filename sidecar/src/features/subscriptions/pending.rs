@@ -30,6 +30,8 @@ pub(crate) struct Pending {
     pub(super) last_command: Option<Position>,
     /// The last command before a snapshot, which waits for the cursors.
     pub(super) awaited: Option<Position>,
+    /// The last selected command whose response body the digest does not cover, such as an idempotent one.
+    pub(super) last_uncompared: Option<Position>,
     pub(super) is_rebuild_requested: bool,
     /// The number of events since this agent's last ballot.
     pub(super) new_events: u32,
@@ -132,6 +134,12 @@ impl Pending {
     pub(super) fn vote_at(&self, next: Position) -> Option<DigestVote> {
         let index = self.digests.partition_point(|vote| vote.next <= next).checked_sub(1)?;
         (next <= self.next).then(|| DigestVote { next, ..self.digests[index] })
+    }
+
+    /// Whether an agent with the same digest could have other events.
+    pub(super) fn has_uncompared(&self) -> bool {
+        let mut oldest = self.queues.values().filter_map(|queue| queue.events.front());
+        oldest.any(|event| Some(event.at.cause) <= self.last_uncompared)
     }
 
     /// The last command whose confirmation something waits for.

@@ -159,7 +159,11 @@ impl State {
     /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
     /// their queues first, so a long queue needs no majority up to a reset.
     pub(super) fn confirmed(&self, facts: AgentFacts) -> Option<Position> {
-        let agreed = self.quorum.confirmed(self.pending.next, facts.is_disputed)?;
+        let mut agreed = self.quorum.confirmed(self.pending.next, facts.is_disputed)?;
+        // Ballots have only the digest, so the very agent whose state differs would confirm these events.
+        if facts.is_disputed && self.pending.has_uncompared() {
+            agreed = Position(0);
+        }
         if self.pending.has_backlog() {
             Some(agreed.max(self.digests_reset_at.min(self.pending.next)))
         } else {

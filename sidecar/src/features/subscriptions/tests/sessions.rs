@@ -108,6 +108,22 @@ async fn a_disputed_agent_sends_an_event_only_once_another_agrees() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_equal_digest_does_not_confirm_a_disputed_response_that_it_omits() {
+    let engine = Engine::with_endpoint(&[1, 1]).await;
+    wait(10).await;
+    engine.endpoint.lock().is_disputed = true;
+    let cause = engine.propose().await;
+    for agent in &engine.agents {
+        agent.subscriptions.change(|state| state.pending.last_uncompared = Some(cause));
+    }
+    wait(60).await;
+    assert_eq!(engine.posted(), []);
+    engine.endpoint.lock().is_disputed = false;
+    wait(20).await;
+    assert_eq!(engine.posted(), [cause]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_held_command_has_no_event_until_it_is_released() {
     let engine = Engine::with_endpoint(&[1]).await;
     let causes = [engine.propose().await, engine.propose().await];
