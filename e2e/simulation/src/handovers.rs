@@ -62,6 +62,7 @@ fn follow(
                 stores_origin: fields["request"]["storesOrigin"] == true,
                 voters: fields["request"]["voters"].as_u64()?,
                 stops: BTreeMap::new(),
+                is_late: !world.has_faults,
                 has_ended: false,
             };
             world.releases.attempts.insert(begin, attempt);
@@ -95,18 +96,25 @@ fn follow(
         }
         ("abort", Some(attempt)) => {
             attempt.has_ended = true;
-            let has_one_position = attempt.stops.values().all(|stop| *stop == begin);
-            let why = fields["why"].as_str().unwrap_or_default();
-            if why.contains("decree resync") && has_one_position && !world.may_have_diverged(ROLLING) {
-                world.fail(&format!(
-                    "all agents have the same state, but a handover was aborted because {why}"
-                ));
-            }
+            let attempt = attempt.clone();
+            check_abort(world, begin, &attempt, fields["why"].as_str().unwrap_or_default());
             world.count("handovers aborted");
             HandoverStep::Abort
         }
         _ => return None,
     })
+}
+
+/// Only a difference leads to the advice to resync, and no resync pauses the class for a snapshot that it cannot take.
+fn check_abort(world: &mut World, begin: Position, attempt: &Attempt, why: &str) {
+    let has_one_position = attempt.stops.values().all(|stop| *stop == begin);
+    if why.contains("decree resync") && has_one_position && !world.may_have_diverged(ROLLING) {
+        world.fail(&format!("all agents have the same state, but a handover was aborted because {why}"));
+    }
+    let has_waited = why.contains("still in step Saving") || why.contains("not emitted yet");
+    if has_waited && attempt.chosen.is_some() && attempt.is_late {
+        world.fail(&format!("the resync at {begin} was not refused, but paused the class until {why}"));
+    }
 }
 
 fn count_activation(world: &mut World, attempt: &Attempt, revision: Revision, origin: Option<Position>) {
@@ -148,6 +156,8 @@ fn activate(world: &mut World, attempt: &Attempt, revision: Revision, first: Pos
         world.releases.acknowledged.extend(taken.into_iter().map(|(at, (_, body))| (at, (revision, body))));
     } else if let Some(at) = taken.keys().find(|at| Some(**at) > world.releases.accepted_replay) {
         world.fail(&format!("a replay by {revision:?} changed the acknowledged decision at position {at}"));
+    } else if !taken.is_empty() {
+        world.count("accepted replays that change a decision");
     }
     world.models[ROLLING].activate(first, revision);
     world.has_lost_data = true;

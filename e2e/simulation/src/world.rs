@@ -58,6 +58,8 @@ pub(crate) struct Attempt {
     pub(crate) voters: u64,
     /// Where each active agent first said that it stopped.
     pub(crate) stops: BTreeMap<String, Position>,
+    /// It began after the faults had ended.
+    pub(crate) is_late: bool,
     pub(crate) has_ended: bool,
 }
 
