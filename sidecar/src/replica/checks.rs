@@ -48,6 +48,7 @@ impl Checks {
         );
         let peers = PeerCheck::new(
             context.options.agent.clone(),
+            context.config.skips.clone(),
             context.state.history.clone(),
             context.state.journal.clone(),
             findings.clone(),

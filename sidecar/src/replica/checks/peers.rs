@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use decree_wire::comparison::StateHash;
 use decree_wire::control::Control;
+use decree_wire::document::skips::Skips;
 use decree_wire::entry::Body;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use decree_wire::snapshot::{SnapshotEntry, Step};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,6 +41,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(5);
 pub(crate) struct PeerCheck {
     /// The pod's name.
     agent: String,
+    skips: watch::Receiver<Skips>,
     history: Arc<SharedHistory>,
     store: Arc<dyn FindingStore>,
     findings: Writer<Findings>,
@@ -189,7 +192,10 @@ impl Observer for PeerCheck {
             Reset::Resumed(current) => {
                 let Some(position) = current.checkpoint.position() else { return };
                 let digest = current.checkpoint.chain.prefix();
-                self.counts_replayed_votes = true;
+                // The rest of an interrupted replay may have the votes of agents that applied a skipped command.
+                let is_replaying = !current.checkpoint.reached || current.checkpoint.rebuilding;
+                let has_skipped = current.settings.skips_up_to(&self.skips.borrow(), position) > 0;
+                self.counts_replayed_votes = !(is_replaying && has_skipped);
                 self.instance.resumed_digest = Some(digest);
                 self.instance.timeline.advance(position, digest, true);
             }
@@ -200,11 +206,20 @@ impl Observer for PeerCheck {
 impl PeerCheck {
     pub(crate) fn new(
         agent: String,
+        skips: watch::Receiver<Skips>,
         history: Arc<SharedHistory>,
         store: Arc<dyn FindingStore>,
         findings: Writer<Findings>,
     ) -> Self {
-        Self { agent, history, store, findings, instance: Instance::new(), counts_replayed_votes: false }
+        Self {
+            agent,
+            skips,
+            history,
+            store,
+            findings,
+            instance: Instance::new(),
+            counts_replayed_votes: false,
+        }
     }
 
     /// Continues the dispute that the previous sidecar process stored.
