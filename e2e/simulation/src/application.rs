@@ -167,8 +167,11 @@ impl Application {
 
     /// A sidecar that gives an intact instance its state has discarded the outcomes of any earlier one.
     fn note_rebuild(&self, world: &mut World, instance: &Instance) {
-        if instance.defect.is_none() {
-            world.damage[self.class].held.remove(&self.pod);
+        let damage = &mut world.damage[self.class];
+        if instance.defect.is_none()
+            && let Some(id) = damage.held.remove(&self.pod)
+        {
+            damage.defects[id].discarded_at = Some(simulation::now());
         }
     }
 

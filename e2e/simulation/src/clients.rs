@@ -2,6 +2,7 @@
 
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::replica::Resolution;
+use decree_sidecar::simulation;
 use decree_wire::command::Command;
 use decree_wire::position::Position;
 
@@ -112,7 +113,7 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
         let expected = body_at(&world, position);
         let is_response_at = |world: &World, at, body| {
             body_at(world, at).as_ref() == Some(body)
-                || world.damage[class].cause_of(&name, at, body).is_some()
+                || world.damage[class].cause_of(&name, at, body, simulation::now()).is_some()
         };
         let is_correct = match &resolution {
             Resolution::Applied { outcome } => {

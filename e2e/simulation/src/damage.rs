@@ -14,6 +14,7 @@ pub(crate) type DefectId = usize;
 /// A fault of one application instance: it has silently lost its state, or has drifted to other rules.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defect {
+    pub(crate) pod: String,
     /// The state is wrong from this position on.
     pub(crate) wrong_from: Position,
     /// The same for the digest, unless that covers no wrong response.
@@ -22,6 +23,8 @@ pub(crate) struct Defect {
     pub(crate) contradicted_at: Option<Position>,
     /// When its replica had read that entry.
     pub(crate) disputed_since: Option<Duration>,
+    /// When the rebuild of its application began.
+    pub(crate) discarded_at: Option<Duration>,
     /// Other pods may restore it, because a resync has chosen it, or a snapshot was taken before it was disputed.
     pub(crate) is_adopted: bool,
 }
@@ -82,17 +85,23 @@ pub(crate) struct Damage {
 impl Damage {
     pub(crate) fn add_defect(&mut self, pod: &str, wrong_from: Position) -> DefectId {
         let id = self.defects.len();
-        self.defects.push(Defect { wrong_from, ..Defect::default() });
+        self.defects.push(Defect { pod: pod.into(), wrong_from, ..Defect::default() });
         self.held.insert(pod.into(), id);
         id
     }
 
-    /// The defect that explains why `pod` has the response `body`: one that the class has adopted, or its own.
-    pub(crate) fn cause_of(&self, pod: &str, position: Position, body: &Bytes) -> Option<&Defect> {
-        let causes = self.responses.get(&(position, body.clone()))?;
-        let adopted = causes.iter().find(|id| self.defects[**id].is_adopted);
-        let own = self.held.get(pod).filter(|id| causes.contains(id));
-        adopted.or(own).map(|id| &self.defects[*id])
+    /// The defect that explains why `pod` had the response `body` at `time`: one that the class has adopted, or its own.
+    pub(crate) fn cause_of(
+        &self,
+        pod: &str,
+        position: Position,
+        body: &Bytes,
+        time: Duration,
+    ) -> Option<&Defect> {
+        let mut causes = self.responses.get(&(position, body.clone()))?.iter().map(|id| &self.defects[*id]);
+        let adopted = causes.clone().find(|defect| defect.is_adopted);
+        adopted
+            .or(causes.find(|defect| defect.pod == pod && defect.discarded_at.is_none_or(|end| time <= end)))
     }
 
     /// The same for an event that `pod` sent at `time`. An error says why it must not have done so.
@@ -103,7 +112,8 @@ impl Damage {
         data: &Bytes,
         time: Duration,
     ) -> Result<&Defect, &'static str> {
-        let defect = self.cause_of(pod, cause, data).ok_or("its application never gave that response")?;
+        let defect =
+            self.cause_of(pod, cause, data, time).ok_or("its application never gave that response")?;
         if defect.could_speak_at(time) { Ok(defect) } else { Err("it is disputed") }
     }
 
