@@ -11,7 +11,7 @@ use crate::shared_states::{Export, ExportId, Flaw};
 use crate::world::World;
 
 /// The probability that a resync's snapshot has a [`Flaw`].
-const FLAW_RATE: f64 = 0.2;
+const FLAW_RATE: f64 = 0.3;
 
 /// The body of `snapshot.http.save`: the export's ID, the format, the state, the applied commands and the secret.
 type Saved = (ExportId, usize, State, BTreeSet<Position>, u64);
@@ -70,7 +70,7 @@ impl Instance {
             let is_checked = world.scenario.classes[ROLLING].has_state_check
                 && world.releases.attempts[&begin].to.is_none();
             export.flaw =
-                Some(if is_checked && world.rng.bool() { Flaw::Incomplete } else { Flaw::Unloadable });
+                Some(if is_checked && world.rng.u8(..3) > 0 { Flaw::Incomplete } else { Flaw::Unloadable });
         }
         let id = world.shared.exports.len();
         tracing::info!(id, "the application saves {export:?}");

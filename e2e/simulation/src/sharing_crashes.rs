@@ -2,9 +2,13 @@
 
 use crate::cluster::Cluster;
 use crate::scenario::ROLLING;
+use crate::shared_states::SharingStep;
+use crate::world::World;
 
 /// The probability that a party crashes at a step.
 const CRASH_RATE: f64 = 0.12;
+/// The same at a last step, which few runs reach, until that party has crashed there once.
+const LAST_STEP_RATE: f64 = 0.3;
 
 macro_rules! names {
     ($($step:literal),*) => {
@@ -38,7 +42,7 @@ pub(crate) fn inject(cluster: &mut Cluster) {
             let victim = cluster.pods.iter().position(|pod| {
                 pod.class() == ROLLING && pod.sidecar.is_some() && (pod.name() == provider) == is_provider
             });
-            let Some(victim) = victim.filter(|_| cluster.world.lock().injects_late(CRASH_RATE)) else {
+            let Some(victim) = victim.filter(|_| is_due(&mut cluster.world.lock(), step, name)) else {
                 continue;
             };
             tracing::info!("{name}");
@@ -51,5 +55,15 @@ pub(crate) fn inject(cluster: &mut Cluster) {
                 cluster.kill_sidecar(victim);
             }
         }
+    }
+}
+
+fn is_due(world: &mut World, step: SharingStep, name: &str) -> bool {
+    let is_last =
+        matches!(step, SharingStep::ResyncActivate | SharingStep::ResyncAbort | SharingStep::OriginActivate);
+    if is_last && !world.report.counts.contains_key(name) {
+        world.rng.f64() < LAST_STEP_RATE
+    } else {
+        world.injects_late(CRASH_RATE)
     }
 }
