@@ -75,6 +75,15 @@ pub(crate) fn observe(
     statements.push(Statement { agent: agent.into(), value, defect });
 }
 
+/// Forgets the statements of deleted pods that had applied a skipped command. Even an intact agent differs from those.
+pub(crate) fn observe_skip(world: &mut World, skipped: Position) {
+    for (damage, model) in world.damage.iter_mut().zip(&world.models) {
+        if model.receives(skipped) {
+            damage.statements.retain(|(_, position), _| *position < skipped);
+        }
+    }
+}
+
 /// Notes that the replica in `pod` has read the entries before `next`.
 pub(crate) fn observe_progress(world: &mut World, class: ClassId, pod: &str, next: Position) {
     let damage = &mut world.damage[class];

@@ -11,7 +11,7 @@ use decree_wire::position::Position;
 use crate::cluster::Cluster;
 use crate::scenario::{CLASSES, ClassId, KeyUpgrade, ROLLING, Scenario};
 use crate::world::World;
-use crate::{log, subscriptions};
+use crate::{disputes, log, subscriptions};
 
 /// The age at which a heartbeat no longer shows that its agent is alive.
 const SUSPECT_AFTER: Duration = Duration::from_secs(5);
@@ -119,6 +119,7 @@ impl Operator {
             for place in plan.skips.skipped.iter().filter(|place| !cluster.secret.skipped.contains(place)) {
                 world.count("commands skipped");
                 subscriptions::check_skip(&mut world, place.position);
+                disputes::observe_skip(&mut world, place.position);
                 for model in &mut world.models {
                     model.skip(place.position);
                 }
