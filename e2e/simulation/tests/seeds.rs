@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS,
+    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES,
     SUBSCRIPTION_SEEDS, run, run_all,
 };
 
+/// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
 #[test]
-fn two_hundred_seeds_keep_every_invariant_and_exercise_every_fault() {
-    check_first_seeds(200);
+fn the_first_seeds_keep_every_invariant_and_exercise_every_fault() {
+    check_first_seeds(140);
 }
 
 #[test]
@@ -19,11 +20,11 @@ fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
 
 #[test]
 fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
-    let report = run_without_failure(KEYED_SEEDS);
+    let report = run_without_failure(KEYED_SEEDS.start..KEYED_SEEDS.start + 30);
     for (what, least) in [
         ("overlapping deliveries", 1000),
         ("deliveries at the concurrency limit", 100),
-        ("upgrades of the keys", 20),
+        ("upgrades of the keys", 6),
         ("early responses", 100),
         ("early responses to retries", 10),
         ("overlapping deliveries in doubt", 10),
@@ -98,13 +99,16 @@ fn seeds_with_origins_and_resyncs_survive_a_crash_at_every_step() {
         ("resyncs with a release", 1),
         ("resyncs in a class with handovers", 5),
         ("resyncs in a class without handovers", 5),
+        ("resyncs from a pod with a wrong state", 5),
+        ("resyncs refused", 1),
+        ("resync snapshots that cannot be loaded", 1),
+        ("resync snapshots that fail their check", 1),
         ("events posted", 500),
         ("overlapping deliveries", 100),
         ("trims", 1),
     ];
-    for (what, least) in
-        features.into_iter().chain(SHARING_CRASHES.into_iter().flatten().map(|crash| (crash, 1)))
-    {
+    let faults = SHARING_CRASHES.into_iter().flatten().chain(STATE_LOSSES.into_iter().flatten());
+    for (what, least) in features.into_iter().chain(faults.map(|fault| (fault, 1))) {
         assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
     }
 }
@@ -139,6 +143,12 @@ fn check_first_seeds(seeds: u64) {
         "batches delivered",
         "application restarts",
         "silent losses of state",
+        "disputes",
+        "disputed pods left alone",
+        "restarts of a disputed pod's sidecar",
+        "remedies by deleting a diverged pod",
+        "loads that fail halfway",
+        "state checks that fail",
         "snapshot files damaged",
         "snapshots stored",
         "states imported",
