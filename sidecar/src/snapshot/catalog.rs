@@ -27,6 +27,9 @@ pub(crate) struct Catalog {
     pub(super) files: Listing,
     /// Why a manifest cannot be read by this build, if there is such a manifest.
     pub(super) unsupported: Option<String>,
+    /// Another agent has pruned a listed manifest before it was read. That agent's snapshot is not listed, and may
+    /// reference files that seem unused.
+    is_outdated: bool,
 }
 
 impl Catalog {
@@ -42,18 +45,30 @@ impl Catalog {
             unaffected: UnaffectedClasses::default(),
             files,
             unsupported: None,
+            is_outdated: false,
         }
     }
 
     pub(crate) async fn load(store: &dyn Store, lineage: Lineage) -> Result<Self, Error> {
-        let mut catalog = Self::new(lineage, store.list().await?);
+        Self::from_listing(store, lineage, store.list().await?).await
+    }
+
+    pub(super) async fn from_listing(
+        store: &dyn Store,
+        lineage: Lineage,
+        files: Listing,
+    ) -> Result<Self, Error> {
+        let mut catalog = Self::new(lineage, files);
         let is_manifest = |name: &&String| name.ends_with(MANIFEST_SUFFIX) && !catalog.is_damaged(name);
         let names = catalog.files.keys().filter(is_manifest);
         let names: Vec<String> =
             names.filter(|name| catalog.lineage.position_of(name).is_some()).cloned().collect();
         for name in names {
             let content = match store.read(&name).await {
-                Err(Error::Missing(_)) => continue,
+                Err(Error::Missing(_)) => {
+                    catalog.is_outdated = true;
+                    continue;
+                }
                 content => content?,
             };
             match checked_json::decode::<Manifest>(&name, &content) {
@@ -183,7 +198,7 @@ impl Catalog {
             self.of(class).rev().filter(|manifest| Some(manifest.id.position) >= first).collect();
         let timeline = self.timeline(class);
         kept.retain(|manifest| !timeline.is_aborted(manifest));
-        if self.unsupported.is_some() {
+        if self.unsupported.is_some() || self.is_outdated {
             return Vec::new();
         }
         let Some((&newest, &oldest)) = kept.first().zip(kept.last()) else { return Vec::new() };

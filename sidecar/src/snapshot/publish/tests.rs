@@ -184,6 +184,17 @@ async fn a_round_is_lost_if_its_base_is_pruned_whether_or_not_the_build_notices(
 }
 
 #[tokio::test]
+async fn a_listing_from_before_another_agents_prune_has_no_garbage() {
+    let agent = Agent::with_snapshots(&[10, 100, 110]).await;
+    let Catalog { lineage, files, .. } = Catalog::clone(&agent.snapshots.catalog().unwrap());
+    agent.publish(Replica { last: 120, ..Replica::default() }, 0).await.unwrap();
+    assert_eq!(agent.stored(), [10, 110, 120]);
+
+    let outdated = Catalog::from_listing(&*agent.snapshots.store().unwrap(), lineage, files).await.unwrap();
+    assert_eq!(outdated.garbage("a", 2, &[], false), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn a_failed_build_is_a_lost_round_only_after_a_later_snapshot_or_a_trim() {
     let agent = Agent::with_snapshots(&[20]).await;
     let failure = Err(Error::failed("unreadable"));
