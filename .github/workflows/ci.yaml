@@ -40,7 +40,7 @@ jobs:
           docker run --rm --init --privileged --cgroupns=host --network=host \
             --volume /var/lib/decree-bed --volume /lib/modules:/lib/modules:ro \
             --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/checkout" --workdir /checkout \
-            --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 \
+            --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 --env CI \
             docker.io/library/rust:1.95-bookworm sh -ec '
               git config --global --add safe.directory /checkout
               exec .ci/run'

@@ -17,6 +17,7 @@ mod release;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use decree_start::machine::can_install_packages;
 
 use cache::Recipe;
 use conda::CondaPart;
@@ -190,9 +191,9 @@ impl Parts {
         Ok(self.ensure_part(&node::frameworks_recipe(), progress, node::build)?.join("node_modules"))
     }
 
-    /// Only a JDK and Maven. Without Debian's package manager, they are prerequisites.
+    /// Only a JDK and Maven. Where they cannot be installed, they are prerequisites.
     pub fn ensure_jdk(progress: &Progress) -> Result<()> {
-        if debian::is_available() { debian::ensure(debian::JDK, progress) } else { Ok(()) }
+        if can_install_packages() { debian::ensure(debian::JDK, progress) } else { Ok(()) }
     }
 
     /// Only the Java libraries of the manual's recipes, with a JDK and Maven. Returns the directory of their jars.
@@ -305,11 +306,13 @@ impl Parts {
         Source::Go(&go::ETCD).ensure(&self.cache, progress)
     }
 
-    /// Only the compilers, libraries and tools that Decree and the local tests of `cargo verify` need. Does nothing on a
-    /// system other than Debian.
+    /// Only the compilers and libraries that Decree needs, and the local tests' tools if they can be installed. Does
+    /// nothing without Debian's package manager.
     pub fn ensure_build_tools(progress: &Progress) -> Result<()> {
-        let packages = [debian::BUILD, debian::SHIPPING].concat();
-        if debian::is_available() { debian::ensure(&packages, progress) } else { Ok(()) }
+        if can_install_packages() {
+            return debian::ensure(&[debian::BUILD, debian::TESTS, debian::SHIPPING].concat(), progress);
+        }
+        if debian::is_available() { debian::ensure(debian::BUILD, progress) } else { Ok(()) }
     }
 
     /// Only what a test cluster without Kubernetes needs. Go is not required.
@@ -320,7 +323,10 @@ impl Parts {
 
     /// Installs missing Debian packages and builds missing parts.
     pub fn ensure(&self, progress: &Progress) -> Result<()> {
-        debian::ensure(&[debian::BUILD, debian::NETWORK, debian::NODES, debian::KAFKA].concat(), progress)?;
+        debian::ensure(
+            &[debian::BUILD, debian::TESTS, debian::NETWORK, debian::NODES, debian::KAFKA].concat(),
+            progress,
+        )?;
         // Maven is network-bound and the Go builds use every core, so run Maven alongside the sequential Go
         // builds.
         std::thread::scope(|scope| {
@@ -333,7 +339,7 @@ impl Parts {
 
     /// Like [`Self::ensure`], without Kafka. Java and Maven are not required.
     pub fn ensure_without_kafka(&self, progress: &Progress) -> Result<()> {
-        debian::ensure(&[debian::BUILD, debian::NETWORK, debian::NODES].concat(), progress)?;
+        debian::ensure(&[debian::BUILD, debian::TESTS, debian::NETWORK, debian::NODES].concat(), progress)?;
         self.ensure_built(progress)
     }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use super::cache::run_logged;
 use super::progress::Progress;
 
-/// Needed to compile Decree and run its local tests.
+/// Needed to compile Decree and run `cargo test`.
 pub(super) const BUILD: &[&str] = &[
     "gcc",
     "g++",
@@ -20,12 +20,9 @@ pub(super) const BUILD: &[&str] = &[
     "zlib1g-dev",
     "protobuf-compiler",
     "binutils",
-    "procps",
-    "libfaketime",
-    "util-linux",
-    "mount",
-    "redis-server",
 ];
+/// Needed by local tests and cluster tests alike.
+pub(super) const TESTS: &[&str] = &["procps", "libfaketime", "util-linux", "mount", "redis-server"];
 /// Needed to test the alert rules with promtool, the Argo CD health checks and the manual's examples.
 pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "python3-pip", "curl"];
 /// Needed for the network namespaces of any test cluster.

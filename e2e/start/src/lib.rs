@@ -7,6 +7,7 @@ use std::process::Command;
 
 mod claim;
 mod copy;
+pub mod machine;
 
 /// Name of the checkout's copy in the target directory.
 const COPY: &str = "checkout";

@@ -1,9 +1,12 @@
 //! Launcher behind the cargo aliases: builds and runs the quickstart, or the development tool of that name.
 
+use std::ffi::OsString;
 use std::io::{Error, IsTerminal, Result};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+
+use decree_start::machine::{KUBERNETES, Machine};
 
 /// The name of the program and of its Cargo profile.
 const QUICKSTART: &str = "quickstart";
@@ -20,6 +23,17 @@ fn start() -> Result<std::convert::Infallible> {
     let program = arguments.next().ok_or_else(|| {
         Error::other("expected a program name: artifacts, bed, demo, quickstart, simulate or verify")
     })?;
+    let arguments: Vec<OsString> = arguments.collect();
+    if program == "demo"
+        && uses_this_machine(&arguments)
+        && let Some(problem) = KUBERNETES.problem()
+    {
+        return Err(Error::other(format!(
+            "the demo cannot start its Kubernetes cluster: {problem}.\n\
+             Run `cargo quickstart`, which needs no cluster, or use your own cluster with\n\
+             `cargo demo --kubeconfig FILE --images PREFIX`."
+        )));
+    }
     // Prefer the runtime value, because this binary may have been compiled in another clone.
     let here =
         std::env::var_os("CARGO_MANIFEST_DIR").map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
@@ -46,6 +60,9 @@ fn start() -> Result<std::convert::Infallible> {
     cargo.arg("run");
     let compiled = target.join("debug").join(&program).exists();
     if !compiled {
+        if program == "verify" && uses_this_machine(&arguments) {
+            eprintln!("{}", Machine::probe(|_| true).report());
+        }
         eprintln!("compiling the tooling; the first run takes a few minutes");
     }
     // Show Cargo's progress only on a terminal, and only for the first build.
@@ -57,6 +74,12 @@ fn start() -> Result<std::convert::Infallible> {
     // Without `--package`, Cargo resolves the whole workspace's features, so later builds reuse these dependencies.
     cargo.arg("--bin").arg(program).arg("--").args(arguments);
     Err(cargo.exec())
+}
+
+/// Whether the arguments ask neither for help nor for an external cluster.
+fn uses_this_machine(arguments: &[OsString]) -> bool {
+    let mut arguments = arguments.iter().filter_map(|argument| argument.to_str());
+    !arguments.any(|argument| matches!(argument, "-h" | "--help") || argument.starts_with("--kubeconfig"))
 }
 
 /// Adds the `cfg` that selects the reduced build to `user`, in the format of `CARGO_ENCODED_RUSTFLAGS`.
@@ -120,6 +143,14 @@ mod tests {
     fn only_the_quickstart_leaves_out_the_costly_dependencies() {
         assert_eq!(compiled_with(""), LEFT_OUT);
         assert_eq!(compiled_with(&quickstart_flags("")), "");
+    }
+
+    #[test]
+    fn help_and_an_external_cluster_need_nothing_of_this_machine() {
+        assert!(uses_this_machine(&["kafka".into()]));
+        for argument in ["--help", "--kubeconfig", "--kubeconfig=file"] {
+            assert!(!uses_this_machine(&["kafka".into(), argument.into()]), "{argument}");
+        }
     }
 
     #[test]

@@ -243,6 +243,7 @@ fn an_engine_refuses_an_export_that_it_cannot_continue() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn a_read_only_agent_flushes_its_counters_and_refuses_only_new_writes() {
     let mut redis = Redis::start();
     let features = json!({"conflictFree": {"redis": {"url": redis.url()}, "aggregateEveryMs": 200}});

@@ -13,6 +13,7 @@ use crate::wait::until;
 use fixture::{add, agents, until_delivered, value};
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn an_existing_hash_is_adopted_and_other_clients_are_counted() {
     let redis = Redis::start();
     redis.cli(&["HSET", "gcounter", "legacy", "40", "note", "text"]);
@@ -41,6 +42,7 @@ fn is_aggregator(line: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn an_emptied_redis_is_reseeded_from_the_log() {
     let mut redis = Redis::start();
     let mut group = agents(1, &redis);
@@ -57,6 +59,7 @@ fn an_emptied_redis_is_reseeded_from_the_log() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn without_redis_updates_are_kept_on_disk_and_reads_report_their_age() {
     let mut redis = Redis::start();
     let mut group = agents(2, &redis);
@@ -84,6 +87,7 @@ fn without_redis_updates_are_kept_on_disk_and_reads_report_their_age() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn a_removal_cancels_only_the_additions_that_it_observed() {
     let mut redis = Redis::start();
     let mut group = agents(2, &redis);
@@ -106,6 +110,7 @@ fn a_removal_cancels_only_the_additions_that_it_observed() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn bad_requests_are_refused_and_change_nothing() {
     let redis = Redis::start();
     let group = agents(1, &redis);

@@ -8,7 +8,7 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command as Process, Output};
+use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use decree_sidecar::replica::Replica;
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::process::child_test;
+use crate::support::process::{child_test, in_mount_namespace};
 use crate::support::replica::{filled_log, replica_config};
 use crate::support::settings::log_settings;
 
@@ -172,11 +172,10 @@ fn delivered(folder: &Path) -> Vec<u64> {
     lines.lines().map(|line| line.parse().unwrap()).collect()
 }
 
-/// Runs the keeper in a new mount namespace. Non-root users also need a user namespace for that.
-fn run_keeper(folder: &Path, namespaces: &[&str]) -> Output {
+/// Runs the keeper in a new mount namespace.
+fn run_keeper(folder: &Path) -> Output {
     let mount = format!("mount -t tmpfs -o size={DISK} decree-test \"$0\" && exec \"$@\"");
-    Process::new("unshare")
-        .args(namespaces)
+    in_mount_namespace()
         .args(["sh", "-c", &mount])
         .arg(folder.join("disk"))
         .arg(std::env::current_exe().unwrap())
@@ -187,12 +186,11 @@ fn run_keeper(folder: &Path, namespaces: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "needs a mount namespace: cargo verify"]
 fn a_full_disk_stops_the_sidecar_and_it_resumes_once_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("disk")).unwrap();
-    let root = rustix::process::geteuid().is_root();
-    let namespaces: &[&str] = if root { &["--mount"] } else { &["--map-root-user", "--mount"] };
-    let keeper = run_keeper(folder.path(), namespaces);
+    let keeper = run_keeper(folder.path());
     let output = String::from_utf8_lossy(&keeper.stdout);
     println!("{output}");
     let stderr = String::from_utf8_lossy(&keeper.stderr);

@@ -3,7 +3,6 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use decree_wire::delivery::format_time;
@@ -14,18 +13,33 @@ use decree_wire::member::{HandOver, path};
 use crate::support::authority::{When, peer};
 use crate::support::member::{Member, Members};
 use crate::support::operator::Operator;
+use crate::support::process::compile_library;
 use crate::wait::until;
 
-/// From Debian's libfaketime package.
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
+/// Adds `SKEW_SECONDS` to the wall clock only, so that durations are the same for all members.
+const SKEWED_CLOCK: &str = r#"
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    int result = syscall(SYS_clock_gettime, clock, now);
+    const char *skew = getenv("SKEW_SECONDS");
+    if (result == 0 && clock == CLOCK_REALTIME && skew) now->tv_sec += atol(skew);
+    return result;
+}
+"#;
 const PER_LEADER: usize = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[test]
 fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
+    let folder = tempfile::tempdir().unwrap();
+    let library = compile_library(folder.path(), SKEWED_CLOCK).display().to_string();
     let mut members = Members::new(3);
-    for (n, clock) in [(0, "+1h"), (1, "-1h")] {
-        members.all[n].environment = clock_skew(clock);
+    for (n, skew) in [(0, "3600"), (1, "-3600")] {
+        members.all[n].environment = vec![("LD_PRELOAD", library.clone()), ("SKEW_SECONDS", skew.to_owned())];
     }
     for n in 0..3 {
         members.certify_as(n, &peer(&members.all[n].pod), When::Today);
@@ -63,17 +77,6 @@ fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
     until("the restarted member applies it", || {
         !restarted.heal() && restarted.application.received() == expected
     });
-}
-
-fn clock_skew(clock: &str) -> Vec<(&'static str, String)> {
-    assert!(Path::new(FAKETIME).exists(), "{FAKETIME} is missing: apt-get install libfaketime");
-    let variable = |name, value: &str| (name, value.to_owned());
-    // Skew only the wall clock, so that durations are the same for all members.
-    vec![
-        variable("LD_PRELOAD", FAKETIME),
-        variable("FAKETIME", clock),
-        variable("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-    ]
 }
 
 /// Transfers leadership to member `next`.

@@ -1,6 +1,6 @@
 //! Compiles the test binaries and lists their tests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::selection::{Stage, Test};
 
 /// A compiled test binary.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Binary {
     /// The path of its root source file in the workspace.
     pub(crate) source: String,
@@ -47,6 +47,10 @@ impl Binary {
     }
 }
 
+pub(crate) fn tests(binaries: &[Binary]) -> Vec<&Test> {
+    binaries.iter().flat_map(|binary| &binary.tests).collect()
+}
+
 /// Runs `cargo build` for `targets` and returns the test binaries among them, in a stable order.
 pub(crate) fn compile(cluster: &TestCluster, targets: &[&str]) -> Result<Vec<Binary>> {
     let messages = tempfile::NamedTempFile::new().context("create a file for Cargo's messages")?;
@@ -77,8 +81,8 @@ impl Binary {
         let target = field("/target/name")?;
         let executable = Path::new(field("/executable")?);
         let source = Path::new(field("/target/src_path")?);
-        let ignored = list(executable, &["--ignored"])?;
-        let test = |name: String| Test::new(target, &name, ignored.contains(&name));
+        let ignored = ignore_reasons(executable)?;
+        let test = |name: String| Test::new(target, &name, ignored.get(&name).map(String::as_str));
         Ok(Self {
             source: source.strip_prefix(workspace).unwrap_or(source).display().to_string(),
             executable: executable.to_owned(),
@@ -89,10 +93,30 @@ impl Binary {
 }
 
 fn list(executable: &Path, options: &[&str]) -> Result<BTreeSet<String>> {
-    let what = || format!("list the tests of {}", executable.display());
-    let output = Command::new(executable).args(["--list", "--format=terse"]).args(options).output();
-    let output = output.with_context(what)?;
-    ensure!(output.status.success(), "{}: {}", what(), String::from_utf8_lossy(&output.stderr));
-    let listing = String::from_utf8_lossy(&output.stdout);
+    let listing = output_of(Command::new(executable).args(["--list", "--format=terse"]).args(options))?;
     Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+}
+
+/// The reason of each ignored test. A listing omits them, but a run that selects only ignored tests prints them.
+fn ignore_reasons(executable: &Path) -> Result<BTreeMap<String, String>> {
+    let names = list(executable, &["--ignored"])?;
+    // Given no names, the binary would run all of its tests.
+    if names.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let output = output_of(Command::new(executable).args(["--color=never", "--exact"]).args(&names))?;
+    let with_reason = |name: String| {
+        let prefix = format!("test {name} ... ignored, ");
+        let reason = output.lines().find_map(|line| line.strip_prefix(&prefix));
+        let reason = reason.with_context(|| format!("{name} must say what it needs in its #[ignore]"))?;
+        Ok((name, reason.to_owned()))
+    };
+    names.into_iter().map(with_reason).collect()
+}
+
+fn output_of(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().with_context(|| format!("start {program}"))?;
+    ensure!(output.status.success(), "{program} failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -6,9 +6,9 @@ mod binaries;
 mod durations;
 mod runner;
 mod selection;
+mod skips;
 
 use std::io::Write;
-use std::net::{Ipv6Addr, TcpListener};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
@@ -20,9 +20,10 @@ use decree_e2e::parts::progress::Progress;
 use decree_e2e::test_run::{OutputMode, Tally};
 use decree_e2e::{TestCluster, client, install};
 
-use binaries::Binary;
+use binaries::{Binary, tests};
 use runner::{Runner, all, concurrently};
 use selection::{E2E_BINARY, Selection, Stage, Test};
+use skips::{Skips, skip};
 
 /// Checks formatting and lints, then runs the local tests and one end-to-end test per major feature.
 #[derive(Debug, Parser)]
@@ -67,10 +68,7 @@ fn main() -> ExitCode {
 
 fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) -> Result<()> {
     let Arguments { selection, list, .. } = arguments;
-    // Fail before the long build if it is already known that a cluster is needed.
-    if !(selection.only_local || selection.filter.is_some() || *list) {
-        TestCluster::ensure_possible()?;
-    }
+    let skips = if *list { None } else { Some(Skips::probe(selection)?) };
     let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(TEMPORARY_CLUSTER))?;
     if !list {
         let is_cold = !install::target_directory(&cluster)?.join("debug/decree-sidecar").exists();
@@ -82,7 +80,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         cargo(&cluster, progress, "formatting", &["fmt", "--all", "--check"])?;
     }
     let prefetch = || {
-        if *list || !selection.includes_default_tier() {
+        if !selection.includes_default_tier() || !skips.as_ref().is_some_and(Skips::can_fetch_all_parts) {
             return Ok(());
         }
         fetch_parts(&cluster, progress, selection::default_tier_covers, true)
@@ -102,12 +100,8 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         binary.add_newest();
     }
     select(&mut binaries, selection)?;
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        skip(&mut binaries, Test::needs_ipv6, progress, tally);
-    }
-    if *list {
-        return print(&binaries);
-    }
+    let Some(skips) = skips else { return print(&binaries) };
+    skips.apply(&mut binaries, progress, tally)?;
     if checks && selection.full {
         cargo(&cluster, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
     }
@@ -120,7 +114,6 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         }
     }
     if tests(&binaries).iter().any(|test| test.stage != Stage::Local) {
-        TestCluster::ensure_possible()?;
         let needs_kubernetes = tests(&binaries).iter().any(|test| test.stage.needs_kubernetes());
         fetch_parts(&cluster, progress, selected, needs_kubernetes)?;
     }
@@ -197,14 +190,16 @@ fn fetch_parts(
     {
         cluster.parts().ensure_pulsar(progress)?;
     }
-    if selected("applications::hooks::") {
-        cluster.parts().ensure_python_hook_tools(progress)?;
+    if selected("applications::hooks::the_node") {
         cluster.parts().ensure_node_hook_tools(progress)?;
     }
-    if ["applications::hooks::", "applications::java::", "guarantees::java::"].into_iter().any(selected) {
+    if ["applications::hooks::the_java", "applications::java::", "guarantees::java::"]
+        .into_iter()
+        .any(selected)
+    {
         Parts::ensure_jdk(progress)?;
     }
-    if selected("applications::recorded_calls::") {
+    if ["applications::hooks::the_python", "applications::recorded_calls::"].into_iter().any(selected) {
         cluster.parts().ensure_python_hook_tools(progress)?;
     }
     if ["applications::payments::", "guarantees::payments::"].into_iter().any(selected) {
@@ -318,10 +313,6 @@ fn on_external_cluster(
         .run(Stage::Parallel, OutputMode::Streamed)
 }
 
-fn tests(binaries: &[Binary]) -> Vec<&Test> {
-    binaries.iter().flat_map(|binary| &binary.tests).collect()
-}
-
 /// Drops the tests that are not selected, and fails if none would remain.
 fn select(binaries: &mut [Binary], selection: &Selection) -> Result<()> {
     selection.ensure_any(&tests(binaries))?;
@@ -329,23 +320,6 @@ fn select(binaries: &mut [Binary], selection: &Selection) -> Result<()> {
         binary.tests.retain(|test| selection.includes(test));
     }
     Ok(())
-}
-
-/// Drops the tests for which `reason` returns one, and reports them as skipped.
-fn skip(
-    binaries: &mut [Binary],
-    reason: fn(&Test) -> Option<&'static str>,
-    progress: &Progress,
-    tally: &Tally,
-) {
-    for binary in binaries {
-        binary.tests.retain(|test| {
-            let Some(reason) = reason(test) else { return true };
-            progress.print_line(&format!("skipping {}: it {reason}", test.name));
-            tally.count_skipped();
-            false
-        });
-    }
 }
 
 /// Prints one line per test: its stage, its binary and its name.
@@ -372,30 +346,15 @@ mod tests {
     fn each_serial_test_runs_on_exactly_one_of_two_clusters() {
         let names = ["guarantees::a", "serial::b", "serial::c", "serial::d"];
         let binary = Binary {
-            source: "main.rs".into(),
-            executable: E2E_BINARY.into(),
-            package: "e2e".into(),
-            tests: names.iter().filter_map(|name| Test::new(E2E_BINARY, name, true)).collect(),
+            tests: names
+                .iter()
+                .filter_map(|name| Test::new(E2E_BINARY, name, Some("needs a cluster")))
+                .collect(),
+            ..Binary::default()
         };
         let (front, back) = binary.halves(Stage::Serial);
         let names = |half: Binary| half.tests.into_iter().map(|test| test.name).collect::<Vec<_>>();
         assert_eq!(names(front), ["serial::b"]);
         assert_eq!(names(back), ["serial::c", "serial::d"]);
-    }
-
-    #[test]
-    fn a_test_that_needs_ipv6_is_counted_as_skipped_and_not_run() {
-        let names = ["http::an_application_that_listens_only_on_ipv6_is_reached", "http::other"];
-        let mut binaries = [Binary {
-            source: "main.rs".into(),
-            executable: "integration".into(),
-            package: "sidecar".into(),
-            tests: names.iter().filter_map(|name| Test::new("integration", name, true)).collect(),
-        }];
-        let tally = Tally::default();
-        skip(&mut binaries, Test::needs_ipv6, &Progress::new(), &tally);
-        let remaining: Vec<&str> = binaries[0].tests.iter().map(|test| test.name.as_str()).collect();
-        assert_eq!(remaining, ["http::other"]);
-        assert_eq!((tally.passed(), tally.skipped()), (0, 1));
     }
 }

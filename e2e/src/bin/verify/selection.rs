@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use decree_e2e::parts::Release;
+use decree_start::machine::{BROKERS, Capability};
 
 /// The default tier: one test per backend and major feature, in addition to the local tests.
 ///
@@ -45,7 +46,7 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::cli::a_group_is_inspected",
 ];
 
-/// Local tests that are not in the default tier.
+/// Local tests that are not in the default tier, besides those whose `#[ignore]` ends with `--full`.
 const SLOW_LOCAL: &[&str] = &[
     // These install packages in every run.
     "applications::payments::the_script_installs",
@@ -67,10 +68,6 @@ const SLOW_LOCAL: &[&str] = &[
 
 /// The module whose tests run again on the newest Kubernetes, outside the default tier, and what it is called there.
 const ON_NEWEST_KUBERNETES: (&str, &str) = ("guarantees::handover::", "newest_kubernetes::handover::");
-
-/// Local tests that listen on `::1`. They are marked `#[ignore]`, because a test cannot report itself as skipped.
-const NEED_IPV6: &[&str] =
-    &["ipv4_and_ipv6_listeners_are_listed", "an_application_that_listens_only_on_ipv6"];
 
 /// Guarantees that cannot be tested on a user's cluster (`--kubeconfig`), with the reason.
 ///
@@ -116,7 +113,7 @@ pub(crate) const E2E_BINARY: &str = "e2e";
 /// Tests that need the same infrastructure and can run together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Needs no root and no servers.
+    /// Needs neither brokers nor Kubernetes.
     Local,
     /// Installs and removes the operator, so no other test may use the cluster meanwhile.
     Installation,
@@ -129,12 +126,15 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
-    /// The stage of a test, from its binary, its name and whether it is marked `#[ignore]`.
-    fn of(binary: &str, name: &str, ignored: bool) -> Self {
-        // These are ignored only because `cargo test` must not need Helm, promtool, Lua, OPA or gunicorn.
-        let needs_only_tools = binary == E2E_BINARY
-            && ["applications::", "shipping::"].iter().any(|module| name.starts_with(module));
-        if !ignored || needs_only_tools || is_in(NEED_IPV6, name) {
+    /// The stage of a test, from its binary, its name and the reason in its `#[ignore]`.
+    fn of(binary: &str, name: &str, reason: Option<&str>) -> Self {
+        let Some(reason) = reason else { return Self::Local };
+        let needs_only_tools = if binary == E2E_BINARY {
+            ["applications::", "shipping::"].iter().any(|module| name.starts_with(module))
+        } else {
+            !BROKERS.is_named_in(reason)
+        };
+        if needs_only_tools {
             Self::Local
         } else if binary != E2E_BINARY || name.starts_with("cluster::kafka::") {
             Self::Kafka
@@ -167,18 +167,21 @@ impl Stage {
 pub(crate) struct Test {
     pub(crate) name: String,
     pub(crate) stage: Stage,
+    /// The reason in its `#[ignore]`, which says what it needs. Empty if it is not ignored.
+    reason: String,
     /// This is the test's second run, on the newest Kubernetes.
     pub(crate) is_on_newest: bool,
 }
 
 impl Test {
     /// Returns `None` for the body of a child process, which checks nothing unless its parent test starts it.
-    pub(crate) fn new(binary: &str, name: &str, ignored: bool) -> Option<Self> {
+    pub(crate) fn new(binary: &str, name: &str, reason: Option<&str>) -> Option<Self> {
         let function = name.rsplit("::").next().unwrap_or(name);
-        let is_child = ignored && function.starts_with("child_");
+        let is_child = reason.is_some() && function.starts_with("child_");
         (!is_child).then(|| Self {
             name: name.to_owned(),
-            stage: Stage::of(binary, name, ignored),
+            stage: Stage::of(binary, name, reason),
+            reason: reason.unwrap_or_default().to_owned(),
             is_on_newest: false,
         })
     }
@@ -195,9 +198,13 @@ impl Test {
         if self.is_on_newest { self.name.replacen(module, renamed, 1) } else { self.name.clone() }
     }
 
-    /// Why this test cannot run on a machine without IPv6, if it cannot.
-    pub(crate) fn needs_ipv6(&self) -> Option<&'static str> {
-        is_in(NEED_IPV6, &self.name).then_some("needs the IPv6 loopback address")
+    pub(crate) fn needs(&self, capability: &Capability) -> bool {
+        capability.is_named_in(&self.reason)
+    }
+
+    fn is_in_default_tier(&self) -> bool {
+        let is_slow = self.reason.ends_with("--full") || is_in(SLOW_LOCAL, &self.name);
+        (self.stage == Stage::Local && !is_slow) || is_in(DEFAULT_TIER, &self.name)
     }
 
     /// Why this test cannot run on a user's cluster, if it cannot.
@@ -233,11 +240,17 @@ impl Selection {
         let chosen = match &self.filter {
             Some(filter) => test.title().contains(filter),
             None if test.is_on_newest => self.full,
-            None => {
-                self.full || (is_local && !is_in(SLOW_LOCAL, &test.name)) || is_in(DEFAULT_TIER, &test.name)
-            }
+            None => self.full || test.is_in_default_tier(),
         };
         chosen && !excluded
+    }
+
+    pub(crate) fn has_local_tests(&self) -> bool {
+        !self.only_cluster
+    }
+
+    pub(crate) fn has_cluster_tests(&self) -> bool {
+        !self.only_local
     }
 
     /// Whether every test of the default tier is selected.
@@ -272,7 +285,7 @@ pub(crate) fn ensure_lists_match(tests: &[&Test]) -> Result<()> {
     let is_stale = |entry: &str, local: bool| {
         !tests.iter().any(|test| (test.stage == Stage::Local) == local && test.name.contains(entry))
     };
-    let stale_local = SLOW_LOCAL.iter().chain(NEED_IPV6).filter(|entry| is_stale(entry, true));
+    let stale_local = SLOW_LOCAL.iter().filter(|entry| is_stale(entry, true));
     let stale: Vec<_> = entries.filter(|entry| is_stale(entry, false)).chain(stale_local).collect();
     ensure!(stale.is_empty(), "no test matches {stale:?}; update the lists in {}", file!());
     Ok(())
@@ -282,8 +295,11 @@ pub(crate) fn ensure_lists_match(tests: &[&Test]) -> Result<()> {
 mod tests {
     use super::*;
 
+    const CLUSTER: Option<&str> = Some("needs a cluster: cargo verify");
+    const KAFKA: Option<&str> = Some("needs Kafka: cargo verify");
+
     fn cluster_test(name: &str) -> Test {
-        Test { name: name.to_owned(), stage: Stage::of(E2E_BINARY, name, true), is_on_newest: false }
+        Test::new(E2E_BINARY, name, CLUSTER).unwrap()
     }
 
     fn filtered(filter: &str) -> Selection {
@@ -291,25 +307,25 @@ mod tests {
     }
 
     #[test]
-    fn the_stage_follows_from_the_binary_and_the_name() {
-        for (binary, name, ignored, stage) in [
-            ("integration", "raft::log::appends", false, Stage::Local),
-            ("integration", NEED_IPV6[0], true, Stage::Local),
-            ("e2e", "shipping::alerts::fire", true, Stage::Local),
-            ("integration", "kafka_log::the_kafka_log_passes_the_conformance_suite", true, Stage::Kafka),
-            ("e2e", "cluster::kafka::replicates", true, Stage::Kafka),
-            ("e2e", "cluster::pods_run", true, Stage::Parallel),
-            ("e2e", "guarantees::apply::once", true, Stage::Parallel),
-            ("e2e", "installation::upgrades", true, Stage::Installation),
-            ("e2e", "serial::drain::loses_nothing", true, Stage::Serial),
+    fn the_stage_follows_from_the_binary_the_name_and_the_reason() {
+        for (binary, name, reason, stage) in [
+            ("integration", "raft::log::appends", None, Stage::Local),
+            ("integration", "crdts::adds", Some("needs Redis"), Stage::Local),
+            ("e2e", "shipping::alerts::fire", Some("needs Helm"), Stage::Local),
+            ("integration", "kafka_log::the_kafka_log_passes_the_conformance_suite", KAFKA, Stage::Kafka),
+            ("e2e", "cluster::kafka::replicates", KAFKA, Stage::Kafka),
+            ("e2e", "cluster::pods_run", CLUSTER, Stage::Parallel),
+            ("e2e", "guarantees::apply::once", CLUSTER, Stage::Parallel),
+            ("e2e", "installation::upgrades", CLUSTER, Stage::Installation),
+            ("e2e", "serial::drain::loses_nothing", CLUSTER, Stage::Serial),
         ] {
-            assert_eq!(Stage::of(binary, name, ignored), stage, "{name}");
+            assert_eq!(Stage::of(binary, name, reason), stage, "{name}");
         }
     }
 
     #[test]
     fn options_select_across_tiers() {
-        let local = Test::new("any", "replica::applies", false).unwrap();
+        let local = Test::new("any", "replica::applies", None).unwrap();
         let tests = [local, cluster_test("serial::failover::quick"), cluster_test("serial::drain::slow")];
         let selected = |selection: Selection| tests.each_ref().map(|test| selection.includes(test));
         assert_eq!(selected(Selection::default()), [true, true, false]);
@@ -335,9 +351,11 @@ mod tests {
 
     #[test]
     fn a_slow_local_test_runs_only_on_request() {
-        let test = cluster_test(SLOW_LOCAL[0]);
-        assert!(test.stage == Stage::Local && !Selection::default().includes(&test));
-        assert!(Selection { full: true, only_local: true, ..Selection::default() }.includes(&test));
+        let marked = Test::new("any", "large", Some("writes 1 GiB: cargo verify --full")).unwrap();
+        for test in [cluster_test(SLOW_LOCAL[0]), marked] {
+            assert!(test.stage == Stage::Local && !Selection::default().includes(&test));
+            assert!(Selection { full: true, only_local: true, ..Selection::default() }.includes(&test));
+        }
     }
 
     #[test]
@@ -352,7 +370,7 @@ mod tests {
     #[test]
     fn a_list_entry_without_a_test_is_an_error() {
         let entries = DEFAULT_TIER.iter().chain(NEED_A_TEST_CLUSTER.iter().map(|(entry, _)| entry));
-        let local = SLOW_LOCAL.iter().chain(NEED_IPV6).filter_map(|entry| Test::new("any", entry, false));
+        let local = SLOW_LOCAL.iter().filter_map(|entry| Test::new("any", entry, None));
         let tests: Vec<Test> = entries.map(|entry| cluster_test(entry)).chain(local).collect();
         let tests: Vec<&Test> = tests.iter().collect();
         ensure_lists_match(&tests).unwrap();
@@ -363,8 +381,8 @@ mod tests {
 
     #[test]
     fn the_body_of_a_child_process_is_not_a_test() {
-        assert!(Test::new("integration", "sigkill::child_sidecar", true).is_none());
-        assert!(Test::new("integration", "traces::child_spans_nest", false).is_some());
+        assert!(Test::new("integration", "sigkill::child_sidecar", Some("a child")).is_none());
+        assert!(Test::new("integration", "traces::child_spans_nest", None).is_some());
     }
 
     #[test]

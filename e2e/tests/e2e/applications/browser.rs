@@ -37,7 +37,7 @@ fn npm(copy: &Path, script: &str) -> Command {
 }
 
 #[test]
-#[ignore = "needs Chromium, Playwright and the payments example's packages: cargo verify --full"]
+#[ignore = "needs Chromium, Playwright, OPA and scikit-learn: cargo verify --full"]
 fn the_page_passes_its_tests_in_chromium() -> Result<()> {
     let parts = Parts::locate()?;
     let progress = Progress::new();

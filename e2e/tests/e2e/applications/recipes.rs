@@ -217,7 +217,7 @@ fn the_vercel_ai_sdk_stays_equal() -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs the frameworks and their linters: cargo verify --full"]
+#[ignore = "needs the frameworks, ruff and ESLint: cargo verify --full"]
 fn the_recipes_pass_the_linters_and_the_type_checkers() -> Result<()> {
     let parts = Parts::locate()?;
     let python = Recipes::python()?;

@@ -19,7 +19,7 @@ const ENGINE: &str = "documents";
 const TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
-#[ignore = "needs a cluster: cargo verify"]
+#[ignore = "needs a cluster and Node: cargo verify"]
 fn an_injected_hook_keeps_restricted_pods_identical_through_a_snapshot_restore() -> Result<()> {
     TestCluster::of_test()?.in_namespace("deterministic", |namespace| {
         let label = "pod-security.kubernetes.io/enforce=restricted";
@@ -48,7 +48,7 @@ fn an_injected_hook_keeps_restricted_pods_identical_through_a_snapshot_restore()
 }
 
 #[test]
-#[ignore = "needs a cluster: cargo verify"]
+#[ignore = "needs a cluster and Node: cargo verify"]
 fn the_hook_is_turned_on_after_a_rollout_and_a_pod_without_it_stays_unready() -> Result<()> {
     TestCluster::of_test()?.in_namespace("hook-rollout", |namespace| {
         let with_hook = guides::example(GUIDE)?;

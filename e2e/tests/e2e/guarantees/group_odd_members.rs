@@ -34,8 +34,6 @@ use full::ensure_rejects_while_disk_is_full;
 
 /// A second engine, with one agent.
 const OTHER: &str = "other";
-/// From Debian's libfaketime package.
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 const TIMEOUT: Duration = Duration::from_secs(180);
 const FIFTY_MINUTES: u64 = 50 * 60;
 /// Acknowledgments to wait for after each step.
@@ -79,7 +77,9 @@ fn a_group_tolerates_a_full_disk_clock_skew_unauthorized_peers_and_garbage() -> 
 
 /// Builds a sidecar image whose clock is one hour ahead.
 fn skewed_image(cluster: &TestCluster) -> Result<Image> {
-    let library = fs::read(FAKETIME).with_context(|| format!("read {FAKETIME}"))?;
+    // From Debian's libfaketime package.
+    let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketime.so.1", std::env::consts::ARCH);
+    let library = fs::read(&path).with_context(|| format!("read {path}"))?;
     let image = install::sidecar_image(cluster, "sidecar-ahead")?.with_file("libfaketime.so.1", library);
     // Skew only the wall clock, not the monotonic clock.
     let image = image.with_environment("FAKETIME_DONT_FAKE_MONOTONIC", "1");

@@ -49,6 +49,7 @@ fn open(session: &Session, head: &str, until: &str) -> BufReader<TcpStream> {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn each_kind_of_difference_is_reported_once_with_the_flags_that_remove_it() {
     let directory = tempfile::tempdir().unwrap();
     let session = run(directory.path(), &[]);
@@ -84,6 +85,7 @@ fn each_kind_of_difference_is_reported_once_with_the_flags_that_remove_it() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn compared_reads_reveal_state_that_no_command_shows() {
     let directory = tempfile::tempdir().unwrap();
     let session = run(directory.path(), &["--compare-reads"]);
@@ -117,6 +119,7 @@ fn compared_reads_reveal_state_that_no_command_shows() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_hook_applies_to_an_existing_log_which_then_needs_it() {
     let directory = tempfile::tempdir().unwrap();
     let session = run(directory.path(), &[]);
@@ -142,6 +145,7 @@ fn the_hook_applies_to_an_existing_log_which_then_needs_it() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() {
     let directory = tempfile::tempdir().unwrap();
     let session = run(directory.path(), &["--compare-reads", "--state-check=/shuffled"]);
@@ -161,6 +165,7 @@ fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() 
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
     let directory = tempfile::tempdir().unwrap();
     let session = run(directory.path(), &["--state-check=/timed"]);
@@ -177,6 +182,7 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn only_a_new_directory_defaults_to_generator_5() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");

@@ -124,6 +124,7 @@ impl Client {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_limit_is_lowered_and_raised_under_writes() {
     let project = Project::new(&[&[REPLICATE, HTTP]]);
     let mut client = Client::new("/pay");
@@ -138,6 +139,7 @@ fn a_limit_is_lowered_and_raised_under_writes() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_old_copies_keep_serving_if_the_new_code_does_not_start_or_load() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER]]);
     let mut client = Client::new("/pay");
@@ -155,6 +157,7 @@ fn the_old_copies_keep_serving_if_the_new_code_does_not_start_or_load() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn an_only_copy_with_a_volume_gets_handovers_on_its_existing_log() {
     let project = Project::new(&[&[REPLICATE, VOLUME]]);
     let mut client = Client::new("/pay");
@@ -167,6 +170,7 @@ fn an_only_copy_with_a_volume_gets_handovers_on_its_existing_log() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_class_with_apply_hands_over_under_writes() {
     let project = Project::new(&[&["apply: {path: /pay}", HTTP, HANDOVER]]);
     let session = project.start(&["--agents=2"]);
@@ -177,6 +181,7 @@ fn a_class_with_apply_hands_over_under_writes() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn two_classes_hand_over_and_keep_their_state_across_a_stop_and_an_edit() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE, VOLUME, HANDOVER]]);
     let flags = ["--agents=a=3", "--agents=b=1"];
@@ -194,6 +199,7 @@ fn two_classes_hand_over_and_keep_their_state_across_a_stop_and_an_edit() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER]]);
     let mut client = Client::new("/pay");
@@ -207,6 +213,7 @@ fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_advised_acceptance_also_covers_the_commands_that_arrive_before_the_next_attempt() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE]]);
     let mut client = Client::new("/pay");
@@ -241,6 +248,7 @@ os.waitpid(pid, 0)
 ";
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_closed_terminal_stops_the_run() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER]]);
     let mut terminal = Command::new("python3");

@@ -35,6 +35,7 @@ fn check_tickets(directory: &Path, fault: &str, generator: u32) -> (bool, Sessio
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn one_time_work_fails_after_a_restore_until_the_advised_generator_is_set() {
     let directory = tempfile::tempdir().unwrap();
     let (passed, session) = check_tickets(directory.path(), "cache", 2);
@@ -52,6 +53,7 @@ fn one_time_work_fails_after_a_restore_until_the_advised_generator_is_set() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn state_that_a_snapshot_lacks_shows_in_a_later_response_or_in_the_state() {
     for (fault, expected) in [("unsaved", "field /number"), ("unloaded", "failed its check")] {
         let directory = tempfile::tempdir().unwrap();
@@ -64,6 +66,7 @@ fn state_that_a_snapshot_lacks_shows_in_a_later_response_or_in_the_state() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_race_that_only_pauses_reveal_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let (passed, session) = check_tickets(directory.path(), "race", 4);
@@ -75,6 +78,7 @@ fn a_race_that_only_pauses_reveal_is_named() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn copies_that_are_equal_only_live_fail_by_a_response_or_by_their_state() {
     for (path, flag, expected) in [
         ("/age", "--agents=2", "field /old: false | true"),
@@ -89,6 +93,7 @@ fn copies_that_are_equal_only_live_fail_by_a_response_or_by_their_state() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_deterministic_application_passes_but_only_with_new_commands() {
     let directory = tempfile::tempdir().unwrap();
     let mut session = start_checked(directory.path(), &["--state-check=/state"]);
@@ -99,6 +104,7 @@ fn a_deterministic_application_passes_but_only_with_new_commands() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn every_class_is_checked_and_needs_a_second_agent() {
     let directory = tempfile::tempdir().unwrap();
     let file = write_manifest(directory.path(), &format!("{ENGINE}{SECOND_CLASS}"));

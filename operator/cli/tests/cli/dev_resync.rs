@@ -166,6 +166,7 @@ fn diverge(session: &Session) -> (String, String) {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn every_copy_has_the_first_ones_secret_and_migration_also_after_a_restart() {
     for snapshot in [http(), volume()] {
         let project = Project::new(snapshot, "Handover");
@@ -186,6 +187,7 @@ fn every_copy_has_the_first_ones_secret_and_migration_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_resync_shows_what_it_contradicts_and_gives_every_copy_the_chosen_state() {
     let project = Project::new(http(), "Replay");
     let mut session = project.start();
@@ -234,6 +236,7 @@ fn a_resync_shows_what_it_contradicts_and_gives_every_copy_the_chosen_state() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_release_takes_the_chosen_state_of_copies_that_all_differ() {
     let project = Project::new(volume(), "Handover");
     let endpoint = project.subscribe();
@@ -248,6 +251,7 @@ fn a_release_takes_the_chosen_state_of_copies_that_all_differ() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_chosen_copy_restarts_from_the_snapshot_too_and_a_later_divergence_is_reported() {
     let project = Project::new(volume(), "Handover");
     let session = project.start();
@@ -268,6 +272,7 @@ fn the_chosen_copy_restarts_from_the_snapshot_too_and_a_later_divergence_is_repo
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_restart_after_a_resync_without_commands_restores_the_chosen_state() {
     for copies in ["--agents=3", "--agents=1"] {
         let project = Project::new(http(), "Replay");
@@ -281,6 +286,7 @@ fn a_restart_after_a_resync_without_commands_restores_the_chosen_state() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_snapshot_that_cannot_be_loaded_aborts_the_resync_and_no_event_leaves_until_one_succeeds() {
     let project = Project::new(http(), "Replay");
     let endpoint = project.subscribe();
@@ -304,6 +310,7 @@ fn a_snapshot_that_cannot_be_loaded_aborts_the_resync_and_no_event_leaves_until_
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_snapshot_that_fails_the_state_check_aborts_the_resync() {
     let project = Project::new(http(), "Replay");
     project.configure(|spec| spec["agents"][0]["app"]["stateCheck"] = json!({"path": "/visits"}));
@@ -316,6 +323,7 @@ fn a_snapshot_that_fails_the_state_check_aborts_the_resync() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn no_copy_restores_the_snapshot_of_an_aborted_resync() {
     let project = Project::new(http(), "Handover");
     let session = project.start();
@@ -334,6 +342,7 @@ fn no_copy_restores_the_snapshot_of_an_aborted_resync() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_copy_whose_sidecar_has_lost_its_waiting_events_is_refused_without_a_pause() {
     let project = Project::new(http(), "Replay");
     let _endpoint = project.subscribe();
@@ -349,6 +358,7 @@ fn a_copy_whose_sidecar_has_lost_its_waiting_events_is_refused_without_a_pause()
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_class_without_a_snapshot_source_is_told_what_to_do_instead() {
     let project = Project::new(Value::Null, "Replay");
     let _session = project.start();

@@ -61,6 +61,7 @@ fn assert_orders(session: &Session, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_write_that_another_class_acknowledged_is_not_skipped() {
     let mut engine = Engine::new(SECOND_CLASS);
     let session = engine.start(&[]);
@@ -75,6 +76,7 @@ fn a_write_that_another_class_acknowledged_is_not_skipped() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
     let engine = Engine::new(SECOND_CLASS);
     let orders = ["a", "b", "c", "d", "e"];
@@ -97,11 +99,13 @@ fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_class_that_never_receives_the_command_does_not_prevent_its_skip() {
     skip_own_command(&Engine::new(APPLYING_CLASS));
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_class_that_filters_the_command_does_not_prevent_its_skip() {
     let (head, _) = ENGINE.split_once("replicate:").unwrap();
     skip_own_command(&Engine::of(
@@ -111,6 +115,7 @@ fn a_class_that_filters_the_command_does_not_prevent_its_skip() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_handover_of_a_class_that_filters_the_command_does_not_prevent_its_skip() {
     let (head, _) = ENGINE.split_once("replicate:").unwrap();
     let fields = "apply: {path: /write/named}\n    receive: {}\n    snapshot: {http: {save: /orders, load: /load}}\n    \

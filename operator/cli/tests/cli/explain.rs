@@ -147,6 +147,7 @@ fn explain_log_and_the_page_decode_the_same_bodies() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_trimmed_log_says_how_far_back_it_reaches() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
@@ -176,6 +177,7 @@ fn a_trimmed_log_says_how_far_back_it_reaches() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_differing_field_is_named_unless_the_digest_ignores_it() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

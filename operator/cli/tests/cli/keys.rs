@@ -42,6 +42,7 @@ fn assert_names_both_commands(output: &str) {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn two_consecutive_requests_reveal_a_shared_counter() {
     let directory = tempfile::tempdir().unwrap();
     let session = dev(directory.path(), &[KEY], "shared");
@@ -51,6 +52,7 @@ fn two_consecutive_requests_reveal_a_shared_counter() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn names_in_another_script_overlap_in_dev_and_in_a_replay() {
     let directory = tempfile::tempdir().unwrap();
     let session = dev(directory.path(), &[KEY], "shared");
@@ -64,6 +66,7 @@ fn names_in_another_script_overlap_in_dev_and_in_a_replay() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn each_reason_for_running_alone_is_reported_once_with_an_example() {
     let directory = tempfile::tempdir().unwrap();
     let session = dev(directory.path(), &[KEY], "own");
@@ -83,6 +86,7 @@ fn each_reason_for_running_alone_is_reported_once_with_an_example() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_correct_key_passes_every_comparison() {
     let directory = tempfile::tempdir().unwrap();
     let mut session =
@@ -97,6 +101,7 @@ fn a_correct_key_passes_every_comparison() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn only_the_last_copy_reorders_and_that_can_be_turned_off() {
     for (flags, expected) in [(&[KEY][..], true), (&[KEY, "--no-reorder"][..], false)] {
         let directory = tempfile::tempdir().unwrap();
@@ -110,6 +115,7 @@ fn only_the_last_copy_reorders_and_that_can_be_turned_off() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_proposed_key_is_checked_against_a_history_without_keys() {
     let directory = tempfile::tempdir().unwrap();
     export_history(directory.path(), &[]);
@@ -130,6 +136,7 @@ fn a_proposed_key_is_checked_against_a_history_without_keys() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_history_with_keys_is_replayed_serially_unless_they_are_checked() {
     let directory = tempfile::tempdir().unwrap();
     export_history(directory.path(), &[KEY]);

@@ -42,6 +42,7 @@ fn replay(directory: &Path, flags: &[&str], prompt: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn only_calls_without_a_record_are_made_and_only_up_to_the_limit() {
     let directory = tempfile::tempdir().unwrap();
     let (upstream, calls) = serve_model();
@@ -81,6 +82,7 @@ fn only_calls_without_a_record_are_made_and_only_up_to_the_limit() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_limit_covers_queries_and_an_upstream_that_was_never_recorded() {
     let directory = tempfile::tempdir().unwrap();
     let (upstream, calls) = serve_model();
@@ -95,6 +97,7 @@ fn the_limit_covers_queries_and_an_upstream_that_was_never_recorded() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_response_that_only_one_version_aborts_is_a_difference_and_the_replay_continues() {
     let directory = tempfile::tempdir().unwrap();
     let session = start(directory.path(), &["--replicate=POST /", "--agents=2", "python3", ASSISTANT, "old"]);

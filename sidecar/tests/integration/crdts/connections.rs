@@ -9,6 +9,7 @@ use crate::support::redis::Redis;
 use crate::wait::until;
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn a_server_that_enforces_hash_slots_gets_the_same_keys() {
     let redis =
         Redis::with(&format!("port {{port}}\ncluster-enabled yes\ncluster-port {}", free_port()), &[]);
@@ -23,6 +24,7 @@ fn a_server_that_enforces_hash_slots_gets_the_same_keys() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn an_acl_user_connects_over_mutual_tls_and_a_corrected_password_needs_no_restart() {
     let authority = Authority::new("redis");
     let (server, server_key) = authority.sign_host("localhost");
@@ -56,6 +58,7 @@ fn an_acl_user_connects_over_mutual_tls_and_a_corrected_password_needs_no_restar
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn a_sentinel_failover_to_a_stale_replica_loses_and_doubles_nothing() {
     // The user has the ACL from the guide.
     let secured = "port {port}\nrequirepass data\nmasterauth data\nrepl-diskless-sync-delay 0\n\

@@ -76,6 +76,7 @@ fn check_deliveries(group: &mut Members, total: u64) {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn without_faults_the_total_is_exact() {
     let _cpu = cpu::reserve();
     let redis = Redis::start();
@@ -87,6 +88,7 @@ fn without_faults_the_total_is_exact() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn killing_redis_and_a_sidecar_loses_no_acknowledged_increment_and_doubles_none() {
     let _cpu = cpu::reserve();
     let mut redis = Redis::start();

@@ -53,6 +53,7 @@ fn until_fields(group: &Members, redis: &Redis, count: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn an_old_agent_and_an_old_backup_bring_back_no_member_and_lose_no_update() {
     let mut redis = Redis::start();
     let mut group = reclaiming_agents(3, &redis);
@@ -94,6 +95,7 @@ fn an_old_agent_and_an_old_backup_bring_back_no_member_and_lose_no_update() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn a_set_at_the_limit_recovers_once_the_level_is_raised() {
     let redis = Redis::start();
     let fill = "for n = 1, 25000 do redis.call('HSET', KEYS[1], '+old:' .. n, 1, '-old:' .. n, 1) end";
@@ -125,6 +127,7 @@ fn a_set_at_the_limit_recovers_once_the_level_is_raised() {
 }
 
 #[test]
+#[ignore = "needs Redis: cargo verify"]
 fn a_redis_user_that_may_not_delete_keeps_working_and_is_reported() {
     let redis = Redis::with("port {port}\nuser default on nopass ~* +@all -hdel", &[]);
     let mut group = reclaiming_agents(1, &redis);
@@ -140,7 +143,7 @@ fn a_redis_user_that_may_not_delete_keeps_working_and_is_reported() {
 }
 
 #[test]
-#[ignore = "sends 400,000 updates: cargo verify --full"]
+#[ignore = "sends 400,000 updates to Redis: cargo verify --full"]
 fn a_set_takes_200_000_additions_and_removals_of_distinct_members() {
     const CLIENTS: usize = 200;
     let _cpu = cpu::reserve();

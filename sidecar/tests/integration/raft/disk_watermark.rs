@@ -2,7 +2,6 @@
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use decree_wire::position::Position;
 
 use super::group::{Group, append, genesis, member, open_member, read};
 use super::network::Network;
+use crate::support::process::in_mount_namespace;
 use crate::wait::eventually;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_ROOM";
@@ -70,13 +70,14 @@ async fn child_on_a_small_disk() {
 }
 
 #[test]
+#[ignore = "needs a mount namespace: cargo verify"]
 fn a_full_disk_blocks_only_proposals_until_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let test = std::env::current_exe().unwrap();
     let script = "mount -t tmpfs -o size=64m none \"$1\" && head -c 20M /dev/zero > \"$1/ballast\" \
                   && exec \"$2\" --exact raft::disk_watermark::child_on_a_small_disk --ignored --nocapture";
-    let mut child = Command::new("unshare");
-    child.args(["--user", "--map-root-user", "--mount", "sh", "-c", script, "sh"]);
+    let mut child = in_mount_namespace();
+    child.args(["sh", "-c", script, "sh"]);
     child.arg(folder.path()).arg(test).env(FOLDER, folder.path()).process_group(0);
     let output = child.output().unwrap();
     let text =

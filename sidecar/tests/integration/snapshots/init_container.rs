@@ -3,11 +3,13 @@
 use std::fs::{self, File};
 use std::process::Command;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::wait::until;
 
 #[test]
 fn the_wait_for_a_volume_handles_signals_and_fails() {
-    for signal in ["-TERM", "-INT"] {
+    for signal in [Signal::TERM, Signal::INT] {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
         let mut child = Command::new(env!("CARGO_BIN_EXE_decree-sidecar"))
@@ -18,9 +20,9 @@ fn the_wait_for_a_volume_handles_signals_and_fails() {
             .spawn()
             .unwrap();
         until("the wait starts", || fs::read_to_string(&log).unwrap().contains("waiting for the sidecar"));
-        assert!(Command::new("kill").arg(signal).arg(child.id().to_string()).status().unwrap().success());
+        kill_process(Pid::from_child(&child), signal).unwrap();
         until("the process exits", || child.try_wait().unwrap().is_some());
         // The default action, which PID 1 does not have, leaves no exit code.
-        assert_eq!(child.wait().unwrap().code(), Some(1), "{signal}");
+        assert_eq!(child.wait().unwrap().code(), Some(1), "{signal:?}");
     }
 }

@@ -49,6 +49,7 @@ fn check_ten_thousand_commands(mut engine: Engine) {
 }
 
 #[test]
+#[ignore = "is slow: cargo verify --full"]
 fn ten_thousand_commands_on_raft_lose_no_event() {
     let _cpu = cpu::reserve();
     check_ten_thousand_commands(Engine::new(3, None, |_| {}).running());
@@ -98,6 +99,7 @@ fn ten_thousand_commands_on_pulsar_lose_no_event() {
 }
 
 #[test]
+#[ignore = "is slow: cargo verify --full"]
 fn a_backlog_survives_snapshots_purges_and_a_restart_of_all_pods() {
     let source = json!({"commands": {"rules": []}});
     let snapshots = json!({"everyCommands": 20, "keep": 1, "sources": {"a": source, "b": source}});
@@ -137,6 +139,7 @@ fn a_backlog_survives_snapshots_purges_and_a_restart_of_all_pods() {
 }
 
 #[test]
+#[ignore = "is slow: cargo verify --full"]
 fn stopped_sidecars_repeat_no_event_and_killed_ones_lose_none() {
     let mut engine = Engine::new(2, None, |_| {}).running();
     engine.endpoint.state.lock().delay = Duration::from_millis(50);

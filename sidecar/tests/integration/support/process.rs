@@ -20,6 +20,16 @@ pub(crate) fn child_test(name: &str) -> Command {
     command
 }
 
+/// Runs its arguments in a new mount namespace. Users other than root also need a user namespace for that.
+pub(crate) fn in_mount_namespace() -> Command {
+    let mut command = Command::new("unshare");
+    command.arg("--mount");
+    if !rustix::process::geteuid().is_root() {
+        command.arg("--map-root-user");
+    }
+    command
+}
+
 /// Compiles C code in `folder`, and returns the library for `LD_PRELOAD`. The compiler's warnings are errors.
 pub(crate) fn compile_library(folder: &Path, code: &str) -> PathBuf {
     let source = folder.join("preload.c");

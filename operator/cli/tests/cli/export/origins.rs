@@ -36,6 +36,7 @@ fn states(session: &Session) -> Vec<(Value, Value)> {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_copies_share_their_first_state_after_a_run_that_failed_to_start() {
     let project = project("");
     let flags = ["-f=engine.yaml", "--agents=2", "--"];
@@ -48,6 +49,7 @@ fn the_copies_share_their_first_state_after_a_run_that_failed_to_start() {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_backtest_and_a_restore_have_the_first_state_and_the_resync_of_one_of_two_classes() {
     let project = project(SECOND_CLASS);
     let directory = project.path();

@@ -25,6 +25,7 @@ fn decisions(session: &Session) -> Value {
 }
 
 #[test]
+#[ignore = "needs Python: cargo verify"]
 fn a_restore_keeps_each_revisions_decisions_and_a_backtest_crosses_them() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
