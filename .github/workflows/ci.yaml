@@ -28,6 +28,9 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: "22"
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest@0.9.132
       - name: Free disk space and load kernel modules
         run: |
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet
@@ -40,6 +43,7 @@ jobs:
           docker run --rm --init --privileged --cgroupns=host --network=host \
             --volume /var/lib/decree-bed --volume /lib/modules:/lib/modules:ro \
             --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/checkout" --workdir /checkout \
+            --volume "$(command -v cargo-nextest):/usr/bin/cargo-nextest:ro" \
             --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 --env CI \
             docker.io/library/rust:1.95-bookworm sh -ec '
               git config --global --add safe.directory /checkout

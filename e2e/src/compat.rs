@@ -7,6 +7,8 @@ use anyhow::Result;
 use crate::parts::progress::Progress;
 use crate::parts::{Parts, Release};
 
+pub(crate) mod in_test_run;
+
 pub(crate) mod in_install {
     use anyhow::Result;
 

@@ -30,7 +30,7 @@
 //! | [`workload`] | Background load over HTTP and Kafka |
 //! | [`faults`] | Process, network, broker and disk faults |
 //! | [`checkers`] | Linearizability checks and comparison of replicas with the log |
-//! | [`test_run`] | Runs a test binary with a timeout and collects its results |
+//! | [`test_run`] | Selects the short or long form of a fault-injection test |
 //! | [`util`] | Polling, subprocesses, seeded randomness and resource usage |
 
 pub mod checkers;

@@ -7,6 +7,7 @@ mod debian;
 mod go;
 pub mod helm;
 mod maven;
+mod nextest;
 mod node;
 mod pause;
 pub mod progress;
@@ -275,6 +276,22 @@ impl Parts {
         helm.ensure(&self.cache, progress)
             .context("get Helm; install it, or put micromamba or Go on PATH")?;
         Ok(Helm::at(self.helm.join("helm")))
+    }
+
+    /// Only cargo-nextest. Prefers conda-forge's, then one on `PATH`, and otherwise compiles it. Returns the program.
+    pub fn ensure_nextest(&self, progress: &Progress) -> Result<PathBuf> {
+        let prebuilt = conda::NEXTEST.recipe();
+        let micromamba = conda::is_available(&std::env::var_os("PATH").unwrap_or_default());
+        // The package is tested only on x86-64.
+        let installable = micromamba && cfg!(target_arch = "x86_64");
+        let part = if installable || directory(&self.cache, &prebuilt).exists() {
+            self.ensure_part(&prebuilt, progress, |context| conda::NEXTEST.install(context))?
+        } else if nextest::is_on_path() {
+            return Ok(nextest::PROGRAM.into());
+        } else {
+            self.ensure_part(&nextest::recipe(), progress, nextest::build)?
+        };
+        Ok(part.join(nextest::PROGRAM))
     }
 
     /// Only SeaweedFS, the S3 server. It is not part of [`Self::ensure`], because few tests need it.

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::cache::{BuildContext, Recipe};
+use super::nextest;
 
 const MICROMAMBA: &str = "micromamba";
 
@@ -51,6 +52,13 @@ pub(super) const OPA: CondaPart =
 pub(super) const SEAWEEDFS: CondaPart =
     CondaPart { name: "seaweedfs-conda", version: "4.18", packages: &["seaweedfs"], programs: &["weed"] };
 
+pub(super) const NEXTEST: CondaPart = CondaPart {
+    name: "nextest-conda",
+    version: nextest::VERSION,
+    packages: &[nextest::PROGRAM],
+    programs: &[nextest::PROGRAM],
+};
+
 /// Whether `micromamba` is in one of the directories of `path`, a value of `PATH`.
 pub(super) fn is_available(path: &OsStr) -> bool {
     std::env::split_paths(path).any(|directory| {
@@ -73,10 +81,10 @@ impl CondaPart {
     pub(super) fn install(&self, context: &BuildContext<'_>) -> Result<()> {
         let environment = context.source.join("environment");
         let mut create = Command::new(MICROMAMBA);
-        // The programs link against glibc at most, so the packages' unpinned dependencies are not needed.
+        // The programs link against glibc and libgcc at most, so the packages' unpinned dependencies are not needed.
         create.args(["create", "--yes", "--no-deps", "--override-channels", "--channel", "conda-forge"]);
         context.run(create.arg("--prefix").arg(&environment).args(self.specs())).with_context(|| {
-            format!("install {}; to build it with Go instead, remove {MICROMAMBA} from PATH", self.name)
+            format!("install {}; to build it from source instead, remove {MICROMAMBA} from PATH", self.name)
         })?;
         self.programs.iter().try_for_each(|program| {
             fs::copy(environment.join("bin").join(program), context.output.join(program))

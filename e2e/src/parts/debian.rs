@@ -2,12 +2,16 @@
 //! in an error.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use super::cache::run_logged;
 use super::progress::Progress;
+
+/// Locking this directory does not affect apt and dpkg, which lock files in it.
+const DATABASE: &str = "/var/lib/dpkg";
 
 /// Needed to compile Decree and run `cargo test`.
 pub(super) const BUILD: &[&str] = &[
@@ -38,8 +42,8 @@ pub(super) const KAFKA: &[&str] = &["openjdk-17-jre-headless", "maven", "python3
 
 pub(super) fn ensure(packages: &[&'static str], progress: &Progress) -> Result<()> {
     // Tests install packages in parallel, and a second apt-get would fail.
-    static APT: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _apt = APT.lock();
+    let database = File::open(DATABASE).context("open dpkg's database (the test cluster requires Debian)")?;
+    database.lock().context("wait for another installation of packages")?;
     let missing = missing(packages)?;
     if missing.is_empty() {
         return Ok(());

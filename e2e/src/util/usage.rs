@@ -74,8 +74,9 @@ mod tests {
 
     #[test]
     fn resident_memory_exceeds_its_file_backed_part() {
-        let all = resident_kib(std::process::id()).unwrap();
+        // A new process is still paging in its code, so read the smaller number first.
         let program = program_kib(std::process::id()).unwrap();
+        let all = resident_kib(std::process::id()).unwrap();
         assert!(program > 0 && all > program, "{all} {program}");
         assert!(peak_resident_kib(std::process::id()).unwrap() > program);
     }

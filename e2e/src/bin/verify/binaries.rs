@@ -16,20 +16,39 @@ pub(crate) struct Binary {
     /// The path of its root source file in the workspace.
     pub(crate) source: String,
     pub(crate) executable: PathBuf,
-    /// Its package's directory, which is where Cargo would run it.
-    pub(crate) package: PathBuf,
+    /// Cargo's ID of its package, such as `path+file:///decree/e2e#decree-e2e@0.4.0`.
+    pub(crate) package_id: String,
+    /// The name of its Cargo target.
+    pub(crate) name: String,
+    /// The kind of that target, such as `lib`, `bin` or `test`.
+    pub(crate) kind: String,
     pub(crate) tests: Vec<Test>,
 }
 
 impl Binary {
-    /// Whether its source is in one of these directories.
-    pub(crate) fn is_in(&self, directories: &[&str]) -> bool {
-        directories.iter().any(|directory| self.source.starts_with(directory))
+    /// Its name in nextest.
+    pub(crate) fn id(&self) -> String {
+        let (path, fragment) = self.package_id.rsplit_once('#').unwrap_or_default();
+        // Cargo omits the name if it equals that of the directory.
+        let directory = path.rsplit('/').next().unwrap_or_default();
+        let package = fragment.split_once('@').map_or(directory, |(name, _)| name);
+        match self.kind.as_str() {
+            "lib" | "proc-macro" => package.to_owned(),
+            "test" => format!("{package}::{}", self.name),
+            kind => format!("{package}::{kind}/{}", self.name),
+        }
+    }
+
+    /// A copy that lists only one stage's tests.
+    pub(crate) fn only(&self, stage: Stage) -> Self {
+        let mut copy = self.clone();
+        copy.tests.retain(|test| test.stage == stage);
+        copy
     }
 
     /// Two copies that list the first and the second half of a stage's tests.
     pub(crate) fn halves(&self, stage: Stage) -> (Self, Self) {
-        let mut front: Vec<Test> = self.tests.iter().filter(|test| test.stage == stage).cloned().collect();
+        let mut front = self.only(stage).tests;
         let back = front.split_off(front.len() / 2);
         (Self { tests: front, ..self.clone() }, Self { tests: back, ..self.clone() })
     }
@@ -86,7 +105,9 @@ impl Binary {
         Ok(Self {
             source: source.strip_prefix(workspace).unwrap_or(source).display().to_string(),
             executable: executable.to_owned(),
-            package: Path::new(field("/manifest_path")?).with_file_name(""),
+            package_id: field("/package_id")?.to_owned(),
+            name: target.to_owned(),
+            kind: field("/target/kind/0")?.to_owned(),
             tests: list(executable, &[])?.into_iter().filter_map(test).collect(),
         })
     }
@@ -114,7 +135,7 @@ fn ignore_reasons(executable: &Path) -> Result<BTreeMap<String, String>> {
     names.into_iter().map(with_reason).collect()
 }
 
-fn output_of(command: &mut Command) -> Result<String> {
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     let program = command.get_program().display().to_string();
     let output = command.output().with_context(|| format!("start {program}"))?;
     ensure!(output.status.success(), "{program} failed: {}", String::from_utf8_lossy(&output.stderr));

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::runner::LONG_LOCAL_TESTS;
 use crate::selection::{Selection, Stage};
 
 /// The long steps that run one after another. There is no estimate for the tests that a filter selects.
@@ -15,7 +14,7 @@ pub(crate) fn estimates(selection: &Selection, is_cold: bool) -> Vec<(&'static s
     let mut steps = vec![("compiling", build(25, 1))];
     if !selection.only_cluster {
         steps.push(("clippy", build(12, 1)));
-        steps.push((LONG_LOCAL_TESTS, tests(14, 45)));
+        steps.push((Stage::Local.title(), tests(16, 45)));
     }
     if !selection.only_local {
         steps.push((Stage::Installation.title(), tests(2, 8)));

@@ -4,6 +4,8 @@
 
 mod binaries;
 mod durations;
+mod nextest;
+mod results;
 mod runner;
 mod selection;
 mod skips;
@@ -17,10 +19,11 @@ use decree_e2e::cluster::external;
 use decree_e2e::fixtures::tunnel::Tunnel;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::test_run::{OutputMode, Tally};
 use decree_e2e::{TestCluster, client, install};
 
 use binaries::{Binary, tests};
+use nextest::Nextest;
+use results::Results;
 use runner::{Runner, all, concurrently};
 use selection::{E2E_BINARY, Selection, Stage, Test};
 use skips::{Skips, skip};
@@ -49,24 +52,26 @@ const SECOND_CLUSTER: &str = "second-verify";
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let progress = Progress::new();
-    let tally = Tally::default();
+    let results = Results::default();
     let result = match arguments.external.clone().cluster() {
-        Some(external) => on_external_cluster(external, &arguments, &progress, &tally),
-        None => on_this_machine(&arguments, &progress, &tally),
+        Some(external) => on_external_cluster(external, &arguments, &progress, &results),
+        None => on_this_machine(&arguments, &progress, &results),
     };
     if let Err(error) = &result {
         progress.print_line(&format!("verify: FAILED: {error:#}"));
     }
     if !arguments.list {
+        let slowest = results.slowest();
+        if !slowest.is_empty() {
+            eprintln!("\nThe slowest tests:\n{}", slowest.join("\n"));
+        }
         eprintln!("\n{}", progress.summary());
-        // A failed check or set-up step counts as one failure, so a failed run never ends with "0 failed".
-        let failed = tally.failed().max(result.is_err().into());
-        println!("{} passed, {failed} failed, {} skipped", tally.passed(), tally.skipped());
+        println!("{}", results.counts(result.is_err()));
     }
     if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) -> Result<()> {
+fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results) -> Result<()> {
     let Arguments { selection, list, .. } = arguments;
     let skips = if *list { None } else { Some(Skips::probe(selection)?) };
     let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(TEMPORARY_CLUSTER))?;
@@ -101,7 +106,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     }
     select(&mut binaries, selection)?;
     let Some(skips) = skips else { return print(&binaries) };
-    skips.apply(&mut binaries, progress, tally)?;
+    skips.apply(&mut binaries, progress, results)?;
     if checks && selection.full {
         cargo(&cluster, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
     }
@@ -118,7 +123,15 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         fetch_parts(&cluster, progress, selected, needs_kubernetes)?;
     }
     let on_newest: Vec<Binary> = binaries.iter_mut().map(Binary::take_newest).collect();
-    let runner = Runner { cluster: &cluster, binaries: &binaries, environment: Vec::new(), progress, tally };
+    let nextest = &Nextest::prepare(&cluster, progress)?;
+    let runner = Runner {
+        cluster: &cluster,
+        nextest,
+        binaries: &binaries,
+        environment: Vec::new(),
+        progress,
+        results,
+    };
     let is_temporary = arguments.bed.is_none();
     let result = run_stages(&runner, is_temporary, selection.full && selection.filter.is_none());
     if tests(&on_newest).is_empty() {
@@ -134,7 +147,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
 /// Runs the selected tests, on a test cluster if they need one. `may_split` allows a second temporary cluster.
 fn run_stages(runner: &Runner<'_>, is_temporary: bool, may_split: bool) -> Result<()> {
     if !runner.has(|stage| stage != Stage::Local) {
-        return all([runner.run_short_local(OutputMode::Streamed), runner.run_long_local()]);
+        return runner.run(Stage::Local);
     }
     if !is_temporary {
         return on_test_cluster(runner, None);
@@ -238,26 +251,21 @@ fn fetch_parts(
     cluster.parts().ensure_kafka_python(progress)
 }
 
-/// Runs every stage. The short local tests overlap with the installation tests, which mostly wait.
+/// Runs every stage.
 fn on_test_cluster(runner: &Runner<'_>, second: Option<&TestCluster>) -> Result<()> {
-    let long_local = runner.run_long_local();
-    // Nothing runs meanwhile: on two cores, the API server and the brokers need all the CPU to start in time.
-    let started = start_cluster(runner);
-    let (short_local, installed) = concurrently(
-        || runner.run_short_local(OutputMode::Buffered),
-        || started.and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed)),
-    );
+    // On two cores, the local tests and a test cluster would starve each other.
+    let local = runner.run(Stage::Local);
+    let installed = start_cluster(runner).and_then(|()| runner.run(Stage::Installation));
     // The remaining stages rely on a working installation.
     if installed.is_err() {
-        return all([long_local, short_local, installed]);
+        return all([local, installed]);
     }
-    let [kafka, parallel] =
-        [Stage::Kafka, Stage::Parallel].map(|stage| runner.run(stage, OutputMode::Streamed));
+    let [kafka, parallel] = [Stage::Kafka, Stage::Parallel].map(|stage| runner.run(stage));
     let serial = match second {
         Some(second) => serial_on_two_clusters(runner, second),
-        None => runner.run(Stage::Serial, OutputMode::Streamed),
+        None => runner.run(Stage::Serial),
     };
-    all([long_local, short_local, kafka, parallel, serial])
+    all([local, kafka, parallel, serial])
 }
 
 /// Runs half of the serial tests on `second`. Each needs a cluster to itself, but mostly waits.
@@ -270,10 +278,7 @@ fn serial_on_two_clusters(runner: &Runner<'_>, second: &TestCluster) -> Result<(
         ..runner.clone()
     });
     start_cluster(&second)?;
-    let (on_second, on_first) = concurrently(
-        || second.run(Stage::Serial, OutputMode::Buffered),
-        || first.run(Stage::Serial, OutputMode::Streamed),
-    );
+    let (on_second, on_first) = concurrently(|| second.run(Stage::Serial), || first.run(Stage::Serial));
     all([on_first, on_second])
 }
 
@@ -293,24 +298,25 @@ fn on_external_cluster(
     external: external::ExternalCluster,
     arguments: &Arguments,
     progress: &Progress,
-    tally: &Tally,
+    results: &Results,
 ) -> Result<()> {
     ensure!(external.has_kafka(), "the tests also need Kafka: pass --kafka HOST:PORT,…");
     let cluster = TestCluster::external(external)?;
     let targets = ["--package", "decree-e2e", "--test", E2E_BINARY];
     let mut binaries = progress.step("compiling", None, || binaries::compile(&cluster, &targets))?;
     select(&mut binaries, &arguments.selection)?;
-    skip(&mut binaries, Test::needs_a_test_cluster, progress, tally);
+    skip(&mut binaries, Test::needs_a_test_cluster, progress, results);
     arguments.selection.ensure_any(&tests(&binaries))?;
     if arguments.list {
         return print(&binaries);
     }
     cluster.parts().ensure_kafka_tools(progress)?;
+    let nextest = &Nextest::prepare(&cluster, progress)?;
     install::helm(&cluster, progress)?;
     let proxy = Tunnel::open(&cluster)?;
     let environment = vec![(client::TUNNEL_VARIABLE, proxy.address())];
-    Runner { cluster: &cluster, binaries: &binaries, environment, progress, tally }
-        .run(Stage::Parallel, OutputMode::Streamed)
+    Runner { cluster: &cluster, nextest, binaries: &binaries, environment, progress, results }
+        .run(Stage::Parallel)
 }
 
 /// Drops the tests that are not selected, and fails if none would remain.

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail, ensure};
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::test_run::Tally;
 use decree_start::machine::{BROKERS, IPV6, KUBERNETES, Machine, Missing};
 
 use crate::binaries::{Binary, tests};
+use crate::results::Results;
 use crate::selection::{Selection, Test};
 
 const NOTHING_TO_RUN: &str = "this machine can run none of the selected tests";
@@ -47,14 +47,19 @@ impl Skips {
     }
 
     /// Drops and reports the tests that this machine cannot run. Fails if that is forbidden, or leaves none.
-    pub(crate) fn apply(&self, binaries: &mut [Binary], progress: &Progress, tally: &Tally) -> Result<()> {
+    pub(crate) fn apply(
+        &self,
+        binaries: &mut [Binary],
+        progress: &Progress,
+        results: &Results,
+    ) -> Result<()> {
         for missing in &self.machine.missing {
             let is_affected = |test: &Test| test.needs(missing.capability);
             if tests(binaries).into_iter().any(is_affected) {
                 self.ensure_allowed(missing)?;
             }
             let reason = format!("needs {}", missing.capability.name);
-            skip(binaries, |test| is_affected(test).then_some(reason.as_str()), progress, tally);
+            skip(binaries, |test| is_affected(test).then_some(reason.as_str()), progress, results);
         }
         ensure!(!tests(binaries).is_empty(), NOTHING_TO_RUN);
         Ok(())
@@ -77,13 +82,13 @@ pub(crate) fn skip<'a>(
     binaries: &mut [Binary],
     reason: impl Fn(&Test) -> Option<&'a str>,
     progress: &Progress,
-    tally: &Tally,
+    results: &Results,
 ) {
     for binary in binaries {
         binary.tests.retain(|test| {
             let Some(reason) = reason(test) else { return true };
             progress.print_line(&format!("skipping {}: it {reason}", test.title()));
-            tally.count_skipped();
+            results.count_skipped();
             false
         });
     }
@@ -99,9 +104,9 @@ mod tests {
         let skips = Skips { machine: Machine { missing, ..Machine::default() }, forbidden_by };
         let listed = reasons.iter().filter_map(|reason| Test::new("any", reason, Some(reason))).collect();
         let mut binaries = [Binary { tests: listed, ..Binary::default() }];
-        let tally = Tally::default();
-        skips.apply(&mut binaries, &Progress::new(), &tally)?;
-        Ok((tests(&binaries).iter().map(|test| test.title()).collect(), tally.skipped()))
+        let results = Results::default();
+        skips.apply(&mut binaries, &Progress::new(), &results)?;
+        Ok((tests(&binaries).iter().map(|test| test.title()).collect(), results.skipped()))
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::session::until;
 
 /// Below the default range of `decree dev`, which other test binaries use.
 const ALL_PORTS: Range<u16> = 10_000..20_000;
+/// The sidecar's tests lock the same ranges, and may run at the same time.
 const PORTS_PER_TEST: u16 = 200;
 
 thread_local! {

@@ -15,6 +15,8 @@ use crate::security::{MUTUAL, SASL, SASL_TLS, TLS, listener, mutual_tls, passwor
 const PLAINTEXT: u16 = 9092;
 
 /// Held by tests that depend on the cluster's ACLs. While it has none, everyone may manage quotas.
+///
+/// Add such a test to the group `cluster-acls` in `e2e/nextest.toml` too.
 static CLUSTER_ACLS: Mutex<()> = Mutex::const_new(());
 
 /// Polls until `call` returns `expected`, because quotas and ACLs reach the brokers asynchronously.

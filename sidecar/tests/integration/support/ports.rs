@@ -13,7 +13,8 @@ use crate::wait::until_some;
 
 /// Below the ephemeral ports, those of `decree dev` and those of the test brokers.
 const PORTS: Range<u16> = 11_000..19_000;
-const BLOCK_SIZE: u16 = 100;
+/// The tests of the `decree` command lock the same blocks, and may run at the same time.
+const BLOCK_SIZE: u16 = 200;
 
 /// Listens on `port`, after waiting for an earlier listener to release it.
 pub(crate) fn listen(port: u16) -> TcpListener {
@@ -49,7 +50,11 @@ struct Reserved {
 
 impl Reserved {
     fn add_block(&mut self) {
-        for first in PORTS.step_by(BLOCK_SIZE.into()) {
+        let mut blocks: Vec<u16> = PORTS.step_by(BLOCK_SIZE.into()).collect();
+        // The first free block would be that of the test that has just ended, whose children may still be exiting.
+        let start = std::process::id() as usize % blocks.len();
+        blocks.rotate_left(start);
+        for first in blocks {
             if let Ok(lock) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) {
                 self.locks.push(lock);
                 self.unused = first..first + BLOCK_SIZE;
