@@ -5,22 +5,28 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      shard:
+        description: A shard of `cargo verify --full` to run instead of the default tier
+        type: string
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.ref }}-${{ inputs.shard }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   verify:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.shard && 180 || 90 }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The upgrade tests build earlier commits.
+          fetch-depth: 0
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
@@ -38,18 +44,21 @@ jobs:
       # The test cluster needs Debian 12, root and the host's cgroups. Its files are on a volume, because
       # containerd cannot use an overlay file system inside another.
       - name: Run .ci/run
+        env:
+          SHARD: ${{ inputs.shard }}
         run: |
           tools="$(go env GOROOT)/bin:$(dirname "$(command -v node)")"
           docker run --rm --init --privileged --cgroupns=host --network=host \
             --volume /var/lib/decree-bed --volume /lib/modules:/lib/modules:ro \
             --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/checkout" --workdir /checkout \
             --volume "$(command -v cargo-nextest):/usr/bin/cargo-nextest:ro" \
-            --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 --env CI \
+            --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 --env CI --env SHARD \
             docker.io/library/rust:1.95-bookworm sh -ec '
               git config --global --add safe.directory /checkout
-              exec .ci/run'
+              exec .ci/run ${SHARD:+--shard=$SHARD}'
 
   deny:
+    if: ${{ !inputs.shard }}
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:

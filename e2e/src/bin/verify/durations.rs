@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::selection::{Selection, Stage};
 
-/// The long steps that run one after another. There is no estimate for the tests that a filter selects.
+/// The long steps that run one after another. There is no estimate for a filter or a shard.
 pub(crate) fn estimates(selection: &Selection, is_cold: bool) -> Vec<(&'static str, Duration)> {
-    if selection.filter.is_some() {
+    if selection.filter.is_some() || selection.shard.is_some() {
         return Vec::new();
     }
     let build = |cold: u64, warm: u64| Duration::from_mins(if is_cold { cold } else { warm });

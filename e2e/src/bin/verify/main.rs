@@ -8,6 +8,7 @@ mod nextest;
 mod results;
 mod runner;
 mod selection;
+mod shard;
 mod skips;
 
 use std::io::Write;
@@ -80,7 +81,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results
         progress.set_estimates(durations::estimates(selection, is_cold));
     }
     Parts::ensure_build_tools(progress)?;
-    let checks = !(selection.only_cluster || *list);
+    let checks = selection.has_static_checks() && !list;
     if checks {
         cargo(&cluster, progress, "formatting", &["fmt", "--all", "--check"])?;
     }
@@ -156,7 +157,8 @@ fn run_stages(runner: &Runner<'_>, is_temporary: bool, may_split: bool) -> Resul
     let remove = || all([runner.cluster.down(), second.down()]);
     // A run that was killed may have left its clusters behind.
     remove()?;
-    let result = on_test_cluster(runner, may_split.then_some(&second));
+    let splits = may_split && runner.has(|stage| stage == Stage::Serial);
+    let result = on_test_cluster(runner, splits.then_some(&second));
     all([result, runner.progress.step("removing the test cluster", None, remove)])
 }
 
@@ -347,6 +349,12 @@ fn cargo(cluster: &TestCluster, progress: &Progress, step: &str, arguments: &[&s
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shard_implies_full() {
+        assert!(Arguments::parse_from(["verify", "--shard=state"]).selection.full);
+        assert!(!Arguments::parse_from(["verify"]).selection.full);
+    }
 
     #[test]
     fn each_serial_test_runs_on_exactly_one_of_two_clusters() {

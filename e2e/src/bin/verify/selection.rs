@@ -1,8 +1,11 @@
 //! Which tests a run selects, and in which stage each of them runs.
 
 use anyhow::{Result, ensure};
+use clap::builder::ArgPredicate;
 use decree_e2e::parts::Release;
 use decree_start::machine::{BROKERS, Capability};
+
+use crate::shard::{BY_PREFIX, Shard};
 
 /// The default tier: one test per backend and major feature, in addition to the local tests.
 ///
@@ -202,6 +205,19 @@ impl Test {
         capability.is_named_in(&self.reason)
     }
 
+    fn shard(&self) -> Shard {
+        let title = self.title();
+        if let Some((_, shard)) = BY_PREFIX.iter().find(|(prefix, _)| title.starts_with(prefix)) {
+            return *shard;
+        }
+        match self.stage {
+            Stage::Local => Shard::Local,
+            Stage::Installation | Stage::Kafka => Shard::Infrastructure,
+            Stage::Parallel => Shard::Guarantees,
+            Stage::Serial => Shard::Faults,
+        }
+    }
+
     fn is_in_default_tier(&self) -> bool {
         let is_slow = self.reason.ends_with("--full") || is_in(SLOW_LOCAL, &self.name);
         (self.stage == Stage::Local && !is_slow) || is_in(DEFAULT_TIER, &self.name)
@@ -220,8 +236,11 @@ impl Test {
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Selection {
     /// Run every check and test, not only the default tier
-    #[arg(long)]
+    #[arg(long, default_value_if("shard", ArgPredicate::IsPresent, "true"))]
     pub(crate) full: bool,
+    /// Run only this part of --full
+    #[arg(long, conflicts_with_all = ["only_cluster", "only_local"])]
+    pub(crate) shard: Option<Shard>,
     /// Run only the tests whose names contain this, from any tier
     #[arg(long)]
     pub(crate) filter: Option<String>,
@@ -242,20 +261,24 @@ impl Selection {
             None if test.is_on_newest => self.full,
             None => self.full || test.is_in_default_tier(),
         };
-        chosen && !excluded
+        chosen && !excluded && self.shard.is_none_or(|shard| shard == test.shard())
+    }
+
+    pub(crate) fn has_static_checks(&self) -> bool {
+        !self.only_cluster && self.shard.is_none_or(|shard| shard == Shard::Local)
     }
 
     pub(crate) fn has_local_tests(&self) -> bool {
-        !self.only_cluster
+        !self.only_cluster && self.shard.is_none_or(Shard::is_local)
     }
 
     pub(crate) fn has_cluster_tests(&self) -> bool {
-        !self.only_local
+        !self.only_local && !self.shard.is_some_and(Shard::is_local)
     }
 
     /// Whether every test of the default tier is selected.
     pub(crate) fn includes_default_tier(&self) -> bool {
-        self.filter.is_none() && !self.only_local && !self.only_cluster
+        self.filter.is_none() && self.shard.is_none() && !self.only_local && !self.only_cluster
     }
 
     /// Fails if none of `tests` is selected, so that a mistyped filter does not pass.
@@ -347,6 +370,28 @@ mod tests {
         assert_eq!(selected(filtered("guarantees::handover")), [true, false]);
         assert_eq!(selected(filtered("newest_kubernetes")), [false, true]);
         assert!(cluster_test("guarantees::apply::once").on_newest().is_none());
+    }
+
+    #[test]
+    fn each_test_is_selected_by_exactly_one_shard() {
+        let handover = cluster_test("guarantees::handover::a");
+        let tests = [
+            (Shard::Local, cluster_test("shipping::a")),
+            (Shard::Applications, cluster_test("applications::recipes::a")),
+            (Shard::Upgrades, cluster_test("applications::upgrade::a")),
+            (Shard::Infrastructure, cluster_test("installation::a")),
+            (Shard::Guarantees, cluster_test("guarantees::new::a")),
+            (Shard::RaftFaults, cluster_test("serial::group_faults::a")),
+            (Shard::Faults, cluster_test("serial::new::a")),
+            (Shard::NewestKubernetes, handover.on_newest().unwrap()),
+            (Shard::State, handover),
+        ];
+        for (shard, _) in &tests {
+            let selection = Selection { full: true, shard: Some(*shard), ..Selection::default() };
+            for (expected, test) in &tests {
+                assert_eq!(selection.includes(test), shard == expected, "{shard:?}: {test:?}");
+            }
+        }
     }
 
     #[test]

@@ -1,0 +1,59 @@
+//! Divides `--full` into shards that can run on separate machines.
+
+/// A part of `--full`. Every test is in exactly one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Shard {
+    /// The static checks, and the local tests without real applications
+    Local,
+    /// Real applications, the hooks and the manual's examples
+    Applications,
+    /// The Kafka and installation stages
+    Infrastructure,
+    /// The guarantees of snapshots, backups and handovers
+    State,
+    /// The other parallel cluster tests
+    Guarantees,
+    /// The serial tests of Raft groups
+    RaftFaults,
+    /// The other serial tests
+    Faults,
+    /// Upgrades from earlier releases
+    Upgrades,
+    /// Handovers on the newest Kubernetes
+    NewestKubernetes,
+}
+
+/// Tests that are not in their stage's shard, by the start of their titles. The first match applies.
+pub(crate) const BY_PREFIX: &[(&str, Shard)] = &[
+    ("applications::upgrade::", Shard::Upgrades),
+    ("applications::", Shard::Applications),
+    ("guarantees::backup::", Shard::State),
+    ("guarantees::handover::", Shard::State),
+    ("guarantees::snapshots::", Shard::State),
+    ("newest_kubernetes::", Shard::NewestKubernetes),
+    ("serial::group_", Shard::RaftFaults),
+    ("serial::upgrade::", Shard::Upgrades),
+];
+
+impl Shard {
+    pub(crate) fn is_local(self) -> bool {
+        matches!(self, Self::Local | Self::Applications)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn the_workflow_runs_every_shard() {
+        let workflow = include_str!("../../../../.github/workflows/full.yaml");
+        let workflow: serde_json::Value = serde_yaml::from_str(workflow).unwrap();
+        let listed = workflow["jobs"]["verify"]["strategy"]["matrix"]["shard"].as_array().unwrap();
+        let shards: Vec<Shard> =
+            listed.iter().map(|name| Shard::from_str(name.as_str().unwrap(), false).unwrap()).collect();
+        assert_eq!(shards, Shard::value_variants());
+    }
+}
