@@ -20,17 +20,17 @@ pub struct Deterministic {
     /// The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
     /// in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 5096))]
+    #[schemars(length(max = 4096))]
     pub python_path: Option<String>,
     /// The `NODE_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them. A
     /// value in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 5096))]
+    #[schemars(length(max = 4096))]
     pub node_options: Option<String>,
     /// The `JAVA_TOOL_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them.
     /// A value in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 5096))]
+    #[schemars(length(max = 4096))]
     pub java_tool_options: Option<String>,
 }
 
