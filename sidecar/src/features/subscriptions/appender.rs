@@ -95,7 +95,7 @@ impl Appender<'_> {
         let mut error = None;
         while !has_moved(&self.subscriptions.state()) {
             let facts = self.host.facts();
-            let confirmed = self.subscriptions.state().confirmed(facts);
+            let confirmed = self.subscriptions.state().confirmed(facts.is_disputed);
             let mut takes_over = false;
             if confirmed > Some(cursor.cause) {
                 let (since, since_round) = *confirmation.get_or_insert_with(|| (Instant::now(), round()));
@@ -104,7 +104,8 @@ impl Appender<'_> {
             }
             let records = self.plan(facts, takes_over, moved.elapsed() >= CURSOR_INTERVAL, window);
             if records.is_empty() {
-                let has_changed = |state: &State| has_moved(state) || state.confirmed(facts) != confirmed;
+                let has_changed =
+                    |state: &State| has_moved(state) || state.confirmed(facts.is_disputed) != confirmed;
                 let _ = timeout(POLL_INTERVAL, self.subscriptions.wait(CHECK_SPACING, has_changed)).await;
             } else {
                 error = self.append(records).await.err();
@@ -157,7 +158,7 @@ impl Appender<'_> {
         let is_fit = (facts.can_vote || pending.is_full()) && !facts.is_wrong && !facts.is_inactive;
         let lowest = self.open(&state).map(|(_, active)| active).min_by_key(|active| active.cursor);
         let Some(lowest) = lowest else { return Vec::new() };
-        let Some(confirmed) = state.confirmed(facts) else { return Vec::new() };
+        let Some(confirmed) = state.confirmed(facts.is_disputed) else { return Vec::new() };
         if !is_fit || !(takes_over || quorum.is_appender(&lowest.appender)) {
             return Vec::new();
         }
@@ -217,7 +218,9 @@ impl Appender<'_> {
                 _ if rounds < STALLED_ROUNDS => return,
                 Some(error) => error,
                 None if lacks => "an agent must replay the log to produce them again",
-                None if state.confirmed(facts) > Some(cursor.cause) && self.defers(state, cursor) => {
+                None if state.confirmed(facts.is_disputed) > Some(cursor.cause)
+                    && self.defers(state, cursor) =>
+                {
                     "this agent delivered their command twice, and another may have the first response"
                 }
                 None if facts.is_disputed && state.pending.has_uncompared() => {

@@ -9,7 +9,6 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::subscription::{Subscription, SubscriptionReport};
 
-use super::AgentFacts;
 use super::pending::Pending;
 use super::quorum::Quorum;
 use super::selection::CommandEvents;
@@ -158,10 +157,10 @@ impl State {
     ///
     /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
     /// their queues first, so a long queue needs no majority up to a reset.
-    pub(super) fn confirmed(&self, facts: AgentFacts) -> Option<Position> {
-        let mut agreed = self.quorum.confirmed(self.pending.next, facts.is_disputed)?;
+    pub(super) fn confirmed(&self, is_disputed: bool) -> Option<Position> {
+        let mut agreed = self.quorum.confirmed(self.pending.next, is_disputed)?;
         // Ballots have only the digest, so the very agent whose state differs would confirm these events.
-        if facts.is_disputed && self.pending.has_uncompared() {
+        if is_disputed && self.pending.has_uncompared() {
             agreed = Position(0);
         }
         if self.pending.has_backlog() {
