@@ -14,6 +14,7 @@ fn the_first_seeds_keep_every_invariant_and_exercise_every_fault() {
 }
 
 #[test]
+#[ignore = "is slow: cargo verify --full"]
 fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
     check_first_seeds(1000);
 }
