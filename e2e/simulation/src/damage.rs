@@ -46,7 +46,7 @@ pub(crate) enum Subject {
     /// The digest and the state in a vote on a snapshot or a handover.
     Vote,
     /// The same after a periodic state check.
-    Standing,
+    Comparison,
 }
 
 /// What one agent has said about a [`Subject`] at one position.

@@ -32,10 +32,10 @@ pub(crate) fn observe_note(world: &mut World, at: Position, text: &str) -> Optio
             .or_default()
             .push((simulation::now(), vote.is_object()));
         (Subject::Ballot, vote["next"].as_u64()?.checked_sub(1)?, vote["digest"].to_string())
-    } else if let Some(standing) = note.get("standing") {
-        tracing::info!(position = %at, "appended the standing {standing}");
-        let vote = standing["vote"].as_str().filter(|vote| vote.contains('/'))?;
-        (Subject::Standing, standing["position"].as_u64()?, vote.to_owned())
+    } else if let Some(comparison) = note.get("comparison") {
+        tracing::info!(position = %at, "appended the comparison {comparison}");
+        let vote = comparison["vote"].as_str().filter(|vote| vote.contains('/'))?;
+        (Subject::Comparison, comparison["position"].as_u64()?, vote.to_owned())
     } else {
         let stopped = &note["handover"]["stopped"];
         (Subject::Vote, stopped["position"].as_u64()?, stopped["vote"].as_str()?.to_owned())
@@ -58,8 +58,8 @@ pub(crate) fn observe(
     if value.contains("/failed") {
         return;
     }
-    let covers_state =
-        matches!(subject, Subject::Vote | Subject::Standing) && world.scenario.classes[class].has_state_check;
+    let covers_state = matches!(subject, Subject::Vote | Subject::Comparison)
+        && world.scenario.classes[class].has_state_check;
     let damage = &mut world.damage[class];
     let defect = damage.held.get(agent).copied().filter(|id| {
         let defect = &damage.defects[*id];

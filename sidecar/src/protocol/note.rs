@@ -45,7 +45,7 @@ pub(crate) enum Content {
     KeyedCall(CallNote),
     Handover(HandoverNote),
     Ballot(Ballot),
-    Standing(Standing),
+    Comparison(Comparison),
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
         position: Position,
@@ -57,7 +57,7 @@ pub(crate) enum Content {
 
 /// An agent's [vote](super::vote::Vote) on its state after `position`, outside of a snapshot round or a handover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct Comparison {
     pub(crate) position: Position,
     pub(crate) vote: String,
     /// The other agents must reply with theirs.
@@ -367,8 +367,12 @@ mod tests {
             ),
             (Content::Behind {}, r#""behind":{}"#),
             (
-                Content::Standing(Standing { position: Position(4), vote: "0000000a".into(), asks: true }),
-                r#""standing":{"position":4,"vote":"0000000a","asks":true}"#,
+                Content::Comparison(Comparison {
+                    position: Position(4),
+                    vote: "0000000a".into(),
+                    asks: true,
+                }),
+                r#""comparison":{"position":4,"vote":"0000000a","asks":true}"#,
             ),
             (Content::KeepsUp(false), r#""keepsUp":false"#),
         ] {

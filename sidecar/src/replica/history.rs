@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::protocol::note::{HistoryRecord, Standing};
+use crate::protocol::note::{Comparison, HistoryRecord};
 use crate::protocol::vote::Vote;
 
 mod early;
@@ -112,19 +112,19 @@ pub(super) struct SharedHistory {
     pub(super) changed: Notify,
     pub(super) recent: Mutex<RecentResponses>,
     /// The note that waits to be appended.
-    pub(super) standing: Mutex<Option<Standing>>,
+    pub(super) comparison: Mutex<Option<Comparison>>,
 }
 
 impl SharedHistory {
     /// Has this vote appended, in place of any that still waits. One with a state is replaced only by another.
     pub(super) fn announce(&self, position: Position, vote: Vote, asks: bool) {
-        let mut waiting = self.standing.lock();
+        let mut waiting = self.comparison.lock();
         let asks = asks || waiting.as_ref().is_some_and(|waiting| waiting.asks);
         match waiting.as_mut() {
             Some(waiting) if !vote.has_state() && Vote(waiting.vote.clone()).has_state() => {
                 waiting.asks = asks
             }
-            _ => *waiting = Some(Standing { position, vote: vote.0, asks }),
+            _ => *waiting = Some(Comparison { position, vote: vote.0, asks }),
         }
         self.changed.notify_one();
     }

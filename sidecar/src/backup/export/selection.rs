@@ -301,7 +301,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
         Content::Behind {}
         | Content::Ballot(_)
         | Content::KeepsUp(_)
-        | Content::Standing(_)
+        | Content::Comparison(_)
         | Content::SnapshotRejected { .. }
         | Content::Handover(_) => false,
     };

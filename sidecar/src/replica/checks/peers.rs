@@ -1,7 +1,7 @@
 //! Compares the application with every vote of another agent in the log, and keeps its [dispute](crate::replica::dispute).
 //!
 //! History records, ballots, snapshot rounds and handovers all carry votes. They leave gaps: an idle class appends none,
-//! and few have the state. Agents fill those with [`Standing`] notes.
+//! and few have the state. Agents fill those with [`Comparison`] notes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::protocol::note::{Content, HandoverNote, Note, Standing};
+use crate::protocol::note::{Comparison, Content, HandoverNote, Note};
 use crate::protocol::vote::Vote;
 use crate::replica::core::applied::Applied;
 use crate::replica::diagnosis;
@@ -146,7 +146,7 @@ fn vote_in(applied: &Applied) -> Option<(&str, Position, Vote)> {
             (Position(vote.next.0.checked_sub(1)?), Vote::of_prefix(vote.digest))
         }
         Content::Handover(HandoverNote::Stopped { position, vote, .. })
-        | Content::Standing(Standing { position, vote, .. }) => (*position, Vote(vote.clone())),
+        | Content::Comparison(Comparison { position, vote, .. }) => (*position, Vote(vote.clone())),
         _ => return None,
     };
     Some((agent, position, vote))
@@ -168,7 +168,7 @@ impl Observer for PeerCheck {
 
         let Some((agent, position, vote)) = vote_in(applied) else { return Ok(()) };
         let content = applied.note.as_ref().map(|note| &note.content);
-        let asks = matches!(content, Some(Content::Standing(Standing { asks: true, .. })));
+        let asks = matches!(content, Some(Content::Comparison(Comparison { asks: true, .. })));
         if agent != self.agent {
             instance.must_reply |= asks;
             instance.compare(agent, position, &vote, is_live || self.counts_replayed_votes);
@@ -282,7 +282,7 @@ impl PeerCheck {
     /// The journal has already deleted the dispute.
     fn start_over(&mut self) {
         self.instance = Instance::new();
-        *self.history.standing.lock() = None;
+        *self.history.comparison.lock() = None;
         self.publish(None);
     }
 

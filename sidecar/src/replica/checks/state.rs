@@ -49,7 +49,7 @@ impl Observer for StateChecks {
         }
         // Idle agents check one after another, and each then appends a note. The operator compares only equal positions.
         if self.expected.is_some()
-            && matches!(applied.note, Some(Note { content: Content::Standing(_), .. }))
+            && matches!(applied.note, Some(Note { content: Content::Comparison(_), .. }))
             && let Some(published) = &mut self.findings.lock().state_hash
         {
             published.position = applied.entry.position();

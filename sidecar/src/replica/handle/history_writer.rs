@@ -33,11 +33,11 @@ impl HistoryWriter<'_> {
         let state = self.replica.state();
         let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
         loop {
-            while state.history.read().is_idle() && state.history.standing.lock().is_none() {
+            while state.history.read().is_idle() && state.history.comparison.lock().is_none() {
                 state.history.changed.notified().await;
             }
             sleep(POLL_INTERVAL).await;
-            self.append_standing().await;
+            self.append_comparison().await;
             // A replica that halted for its log may be connected to another one by now.
             let (is_following, is_behind) = self.replica.with_progress(|progress| {
                 let is_stuck = progress.poisoned.is_some() || progress.withheld.is_some();
@@ -64,12 +64,12 @@ impl HistoryWriter<'_> {
     }
 
     /// Only an active agent that follows the log votes.
-    async fn append_standing(&self) {
-        let waiting = &self.replica.state().history.standing;
-        let Some(standing) = waiting.lock().clone() else { return };
+    async fn append_comparison(&self) {
+        let waiting = &self.replica.state().history.comparison;
+        let Some(comparison) = waiting.lock().clone() else { return };
         let is_running = self.replica.with_progress(|progress| progress.state == State::Running);
-        if !is_running || self.append(Content::Standing(standing.clone())).await {
-            waiting.lock().take_if(|waiting| *waiting == standing);
+        if !is_running || self.append(Content::Comparison(comparison.clone())).await {
+            waiting.lock().take_if(|waiting| *waiting == comparison);
         }
     }
 
