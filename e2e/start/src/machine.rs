@@ -37,7 +37,7 @@ const BRIDGE_FILTER: Check = Check {
     problem: "the kernel module br_netfilter is not available",
 };
 const DEBIAN: Check = Check { script: "command -v dpkg-query", problem: "this system is not Debian" };
-/// OPA stands for all Go programs: a cache that has it was filled by one of the two tools.
+/// Only OPA is looked up in the cache, because micromamba or Go installs the other programs with it.
 const GO_PROGRAMS: Check = Check {
     script: r#"command -v micromamba || ls -d "$CACHE"/parts/opa-*/ || [ "$(go env GOVERSION | cut -d. -f2)" -ge 26 ]"#,
     problem: "neither micromamba nor Go 1.26 or later is on PATH",

@@ -116,7 +116,7 @@ pub(super) struct SharedHistory {
 }
 
 impl SharedHistory {
-    /// Has this vote appended, in place of any that still waits. One with a state is replaced only by another.
+    /// Queues a vote for the history writer. It replaces a queued vote, unless that would drop a state hash.
     pub(super) fn announce(&self, position: Position, vote: Vote, asks: bool) {
         let mut waiting = self.comparison.lock();
         let asks = asks || waiting.as_ref().is_some_and(|waiting| waiting.asks);

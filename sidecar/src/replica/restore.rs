@@ -221,7 +221,7 @@ impl Restorer {
                 Box::pin(installation.check_state(&values)).await
             }
             Err(Interrupted::Unloadable(why))
-                if installation.context.admission.is_on_trial(&installation.snapshot.manifest) =>
+                if installation.context.admission.is_tentative(&installation.snapshot.manifest) =>
             {
                 Err(Halt::Wait(diagnosis::resync_load_failed(&why)))
             }

@@ -54,8 +54,8 @@ impl Snapshots {
         selected
     }
 
-    /// The time from which the class can be exported at every moment. `Some(None)` stands for the log's start, and `None`
-    /// for an unknown time.
+    /// The time from which the class can be exported at every moment. `Some(None)` means the log's start, and `None`
+    /// an unknown time.
     pub(super) fn restorable_from(&self, settings: &Settings, catalog: &Catalog) -> Option<Option<i64>> {
         let start = self.log_start()?;
         let is_imported = |manifest: &Manifest| manifest.id.position < settings.first_position;

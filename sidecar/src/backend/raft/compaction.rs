@@ -400,7 +400,7 @@ mod tests {
     use crate::snapshot::timeline::tests::Class;
 
     #[test]
-    fn no_older_snapshot_stands_in_for_a_resyncs_and_an_aborted_one_for_none() {
+    fn a_replacement_member_needs_a_resyncs_snapshot_unless_it_was_aborted() {
         // For each of the class's snapshots, whether a member that lacks the later ones can replace one with all.
         let verdicts = |class: Class, first| -> Vec<bool> {
             let local: Vec<_> = class.snapshots.iter().collect();

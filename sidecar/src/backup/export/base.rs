@@ -123,7 +123,7 @@ impl<'a> Choice<'a> {
 
     /// Whether a class that was added after the chosen snapshots may need the log's start.
     async fn may_lack_added_class(&self) -> Result<bool, Error> {
-        // A shared first start stands for the log's start, which serves every class.
+        // A shared first start is at the log's start, from which any class that was added later can replay.
         if self.chosen.values().any(|chosen| chosen.manifest.is_shared_start()) {
             return Ok(true);
         }

@@ -28,7 +28,7 @@ impl Handover {
                 let has_caught_up = view.role() == Role::Active && facts.has_caught_up();
                 has_caught_up && std::mem::take(&mut view.was_retired)
             });
-            self.view.send_if_modified(View::step_aside);
+            self.view.send_if_modified(View::become_verifier);
             let seen = self.view().roll_call;
             let note = due(&self.view(), facts, renewed.elapsed() >= RENEW_INTERVAL);
             match note {

@@ -38,7 +38,7 @@ impl RestoreRules for Handover {
         is_of_aborted_resync(&self.view(), manifest)
     }
 
-    fn is_on_trial(&self, manifest: &Manifest) -> bool {
+    fn is_tentative(&self, manifest: &Manifest) -> bool {
         manifest.id.origin_of.is_some_and(|begin| Some(begin) != self.view().revisions.began)
     }
 

@@ -185,7 +185,7 @@ impl View {
         self.sharing = sharing;
     }
 
-    /// The standing offer of another agent, if this one could take it.
+    /// The pending offer of another agent, if this one could take it.
     pub(super) fn offer(&self) -> Option<&Offer> {
         self.resync.offer().filter(|offer| {
             offer.after == self.revisions.changed
@@ -206,7 +206,7 @@ impl View {
     }
 
     /// Gives up this agent's state if an offer names it as the verifier. Returns whether it did.
-    pub(super) fn step_aside(&mut self) -> bool {
+    pub(super) fn become_verifier(&mut self) -> bool {
         let is_named = self.offer().is_some_and(|offer| offer.verifier.as_ref() == Some(&self.own.agent));
         let is_due = is_named && self.role() == Role::Active;
         if is_due {

@@ -90,7 +90,7 @@ pub(crate) trait RestoreRules {
     }
 
     /// Whether a resync depends on this restore of the snapshot. Any failure then aborts that, and is not waited out.
-    fn is_on_trial(&self, _manifest: &Manifest) -> bool {
+    fn is_tentative(&self, _manifest: &Manifest) -> bool {
         false
     }
 

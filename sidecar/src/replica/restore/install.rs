@@ -245,7 +245,7 @@ impl Installation<'_> {
         if is_contradicted || self.context.admission.is_foreign(&self.snapshot.manifest) {
             return Ok(());
         }
-        let is_trial = self.context.admission.is_on_trial(&self.snapshot.manifest);
+        let is_trial = self.context.admission.is_tentative(&self.snapshot.manifest);
         let mut failures = 0;
         while checks.state.path().as_ref() == Some(&expected.path)
             && !checks.replay.is_accepted(expected.position)

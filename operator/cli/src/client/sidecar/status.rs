@@ -99,8 +99,8 @@ pub(crate) struct Snapshots {
     /// The position of the snapshot that the application was restored from.
     pub(crate) restored: Option<u64>,
     pub(crate) failed: u64,
-    /// The earliest log time that can be exported, in milliseconds. `Some(None)` stands for the log's start, and `None`
-    /// for an unknown time.
+    /// The earliest log time that can be exported, in milliseconds. `Some(None)` means the log's start, and `None`
+    /// an unknown time.
     #[serde(deserialize_with = "present")]
     pub(crate) restorable_from: Option<Option<i64>>,
 }

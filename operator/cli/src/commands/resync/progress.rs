@@ -37,8 +37,9 @@ impl Attempt<'_> {
             Ok(position) => position,
             Err(why) => {
                 let withdrawn = channel::withdraw(self.source, self.name, self.request).await;
-                withdrawn
-                    .with_context(|| format!("the resync failed ({why}), and its request still stands"))?;
+                withdrawn.with_context(|| {
+                    format!("the resync failed ({why}), and its request could not be withdrawn")
+                })?;
                 bail!(
                     "the resync failed: {why}. The class continues without it. Fix the cause, and try again."
                 );

@@ -21,7 +21,7 @@ public final class Signing {
 
     private Signing() {}
 
-    /** Asserts that a scenario's result, which stands for a nonce, depends on the command, message and key alone. */
+    /** Asserts that a scenario's result, which represents a nonce, depends on the command, message and key alone. */
     public static void assertDerived(Scenario nonce) throws Exception {
         String original = assertDeterministic(nonce);
         second().read(() -> System.setProperty(MESSAGE, "b"));
