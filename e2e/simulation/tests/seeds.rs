@@ -10,7 +10,7 @@ use decree_simulation::{
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
 #[test]
 fn the_first_seeds_keep_every_invariant_and_exercise_every_fault() {
-    check_first_seeds(140);
+    check_first_seeds(200);
 }
 
 #[test]
@@ -21,11 +21,11 @@ fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
 
 #[test]
 fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
-    let report = run_without_failure(KEYED_SEEDS.start..KEYED_SEEDS.start + 30);
+    let report = run_without_failure(KEYED_SEEDS);
     for (what, least) in [
         ("overlapping deliveries", 1000),
         ("deliveries at the concurrency limit", 100),
-        ("upgrades of the keys", 6),
+        ("upgrades of the keys", 20),
         ("early responses", 100),
         ("early responses to retries", 10),
         ("overlapping deliveries in doubt", 10),

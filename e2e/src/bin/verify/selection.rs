@@ -63,7 +63,7 @@ const SLOW_LOCAL: &[&str] = &[
     "applications::browser::",
     // The default tier runs the same application in `guarantees::deterministic`.
     "applications::pouchdb::the_copies_stay_identical",
-    // The default tier runs the first 140.
+    // The default tier runs the first 200.
     "a_thousand_seeds_keep_every_invariant",
     // The simulation has the same faults.
     "subscriptions::faults::",
