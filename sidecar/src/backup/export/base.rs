@@ -43,16 +43,18 @@ impl Base {
     ) -> Result<Self, Error> {
         let catalog = load_catalog(source, lineage, head).await?;
         let choice = Choice::of_newest(source, request, &catalog, head).await?;
+        if !is_readable(&*source.log, Position(0)).await? {
+            return match choice.complete() {
+                Some(base) => Ok(base),
+                None => choice.fill_from_oldest().await,
+            };
+        }
         if let Some(base) = choice.complete()
             && !choice.may_lack_added_class().await?
         {
             return Ok(base);
         }
-        if is_readable(&*source.log, Position(0)).await? {
-            choice.fill_from_log_start().await
-        } else {
-            choice.fill_from_oldest().await
-        }
+        choice.fill_from_log_start().await
     }
 
     fn of_log_start(start: LogStart) -> Self {
@@ -127,17 +129,26 @@ impl<'a> Choice<'a> {
         if self.chosen.values().any(|chosen| chosen.manifest.is_shared_start()) {
             return Ok(true);
         }
-        let classes = self.newest_classes().await?;
+        let classes = self.latest_classes().await?;
         Ok(classes
             .iter()
             .any(|(name, class)| !class.extensions.starts_now && !self.chosen.contains_key(name)))
     }
 
-    /// The classes at the engine's newest snapshot.
-    async fn newest_classes(&self) -> Result<BTreeMap<String, ClassSettings>, Error> {
+    /// The classes from the engine's newest snapshot up to the export's end.
+    async fn latest_classes(&self) -> Result<BTreeMap<String, ClassSettings>, Error> {
         let Some(newest) = self.catalog.snapshots.last() else { return Ok(BTreeMap::new()) };
         let values = read_values(self.source, newest).await?;
-        Ok(values.map(|values| values.settings.classes).unwrap_or_default())
+        let mut classes = values.map(|values| values.settings.classes).unwrap_or_default();
+        let mut reader = EntryReader::open(&self.source.log, newest.id.position).await?;
+        while let Some(entry) = reader.next_before(self.head).await?
+            && is_within(self.request.until, entry.position, entry.log_time)
+        {
+            if let Body::Control(Control::Settings(settings)) = entry.body {
+                classes.extend(settings.classes);
+            }
+        }
+        Ok(classes)
     }
 
     async fn oldest(&self, class: &str) -> Result<Option<Chosen>, Error> {
@@ -194,16 +205,7 @@ impl<'a> Choice<'a> {
         for chosen in self.chosen.values() {
             classes.extend(chosen.values.settings.classes.clone());
         }
-        let Some(newest) = self.catalog.snapshots.last() else { return Ok(classes) };
-        classes.extend(self.newest_classes().await?);
-        let mut reader = EntryReader::open(&self.source.log, newest.id.position).await?;
-        while let Some(entry) = reader.next_before(self.head).await?
-            && is_within(self.request.until, entry.position, entry.log_time)
-        {
-            if let Body::Control(Control::Settings(settings)) = entry.body {
-                classes.extend(settings.classes);
-            }
-        }
+        classes.extend(self.latest_classes().await?);
         Ok(classes)
     }
 

@@ -223,3 +223,20 @@ async fn a_class_that_was_added_after_a_resync_is_restored_from_the_logs_start()
     engine.snapshot(Position(6)).await;
     assert_eq!(engine.base(None, at(5)).await, "a origin 1, b empty 0");
 }
+
+#[tokio::test]
+async fn a_class_that_was_added_after_the_newest_snapshot_is_restored_from_the_logs_start() {
+    let mut engine = Engine::new("a").await;
+    engine.command().await;
+    engine.snapshot(Position(1)).await;
+    engine.command().await;
+    engine.configure("b", |_| {}).await;
+    assert_eq!(engine.base(None, at(2)).await, "a snapshot 1");
+    assert_eq!(engine.base(None, None).await, "");
+
+    let mut engine = Engine::new("a").await;
+    let begin = engine.save_resync(true).await;
+    engine.activate(begin).await;
+    engine.configure("b", |_| {}).await;
+    assert_eq!(engine.base(None, None).await, "a origin 1, b empty 0");
+}
