@@ -8,6 +8,7 @@ const { hookClock } = require('./clock.cjs');
 const { hookCrypto } = require('./crypto.cjs');
 const { hookLoaders } = require('./loaders.cjs');
 const { hookMathRandom } = require('./math.cjs');
+const { hookMonotonicClock } = require('./monotonic.cjs');
 const { hookResults } = require('./results.cjs');
 const { exposeRuntime } = require('./runtime.cjs');
 const { hookServers } = require('./server.cjs');
@@ -19,6 +20,7 @@ const { hookVmContexts } = require('./vm.cjs');
 function install(token) {
   if (!exposeRuntime()) return;
   hookClock();
+  hookMonotonicClock();
   hookTimers();
   hookMathRandom();
   hookCrypto();

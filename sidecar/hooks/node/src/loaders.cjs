@@ -4,6 +4,7 @@
 const fs = require('node:fs');
 const Module = require('node:module');
 const { AGENT_RULES } = require('./agents.cjs');
+const { CACHE_RULES } = require('./caches.cjs');
 const { CLIENT_RULES } = require('./clients.cjs');
 const { ID_RULES } = require('./id-libraries.cjs');
 const { patch } = require('./patch.cjs');
@@ -16,11 +17,11 @@ const { isTracer, noteTracer } = require('./tracers.cjs');
 const { noteImport, runIn } = require('./tracking.cjs');
 const { warnIfUncovered } = require('./uncovered.cjs');
 
-const RULES = [...AGENT_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES, ...SIGNER_RULES];
+const RULES = [...AGENT_RULES, ...CACHE_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES, ...SIGNER_RULES];
 /** Allows for a few wrappers around `fs`, such as those of tracing agents. */
 const LOADER_STACK_DEPTH = 6;
 /** Packages that work only if they load after the hook. An alias may add a version to the name. */
-const ADAPTED_PACKAGE = /\/node_modules\/(?:async|async-lock|fastq|immediate|nanoid|p-limit|p-queue|uuid)\d*\//;
+const ADAPTED_PACKAGE = /\/node_modules\/(?:async|async-lock|fastq|immediate|lru-cache|nanoid|p-limit|p-queue|uuid)\d*\//;
 
 const decoder = new TextDecoder();
 

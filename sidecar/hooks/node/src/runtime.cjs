@@ -4,6 +4,7 @@
 const { randomInt } = require('node:crypto');
 const { branched } = require('./branches.cjs');
 const { forCaller } = require('./callers.cjs');
+const { countsFromEpoch } = require('./monotonic.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { bind, currentContext, runIn } = require('./tracking.cjs');
 
@@ -49,6 +50,7 @@ function exchange(key, state, initial, since = 1) {
 const runtime = {
   bind,
   branched,
+  countsFromEpoch,
 
   /** Returns the ID of a command's next LangGraph checkpoint, or `undefined` if LangGraph should generate it. */
   checkpointId() {

@@ -6,6 +6,7 @@ const { Server } = require('node:net');
 const { GENERATOR_VERSIONS } = require('./generator.cjs');
 const { HEADER_NAME, parseHeader } = require('./header.cjs');
 const { endStartup } = require('./math.cjs');
+const { alignMonotonicClock } = require('./monotonic.cjs');
 const { patch, superOf } = require('./patch.cjs');
 const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
 
@@ -105,6 +106,7 @@ function hookRequestEvents(prototype) {
     }
     if (typeof instruction === 'object') {
       exchange.command = beginCommand(instruction.version, instruction.position, instruction.time, instruction.entropy);
+      alignMonotonicClock(exchange.command);
     }
     response[EXCHANGE] = exchange;
     return runIn(exchange.command?.context, parent.emit, this, args);

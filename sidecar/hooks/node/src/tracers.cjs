@@ -58,4 +58,4 @@ function commandTime() {
   return callerContext()?.clock.now();
 }
 
-module.exports = { callerContext, commandTime, isIntermediary, isTracer, isTracerPreloaded, noteTracer };
+module.exports = { callerContext, commandTime, isIntermediary, isTracer, isTracerPreloaded, noteTracer, packages };
