@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import decree_hook
-from decree_hook import context
+from decree_hook import context, monotonic
 
 _problems = []
 with tempfile.TemporaryDirectory() as _directory:
@@ -19,6 +19,11 @@ context.process.serving = True
 def _no_patch_fails():
     yield
     assert _problems == [""]
+
+
+@pytest.fixture(autouse=True)
+def _monotonic_clock_of_a_new_process(monkeypatch):
+    monkeypatch.setattr(monotonic, "_offset", None)
 
 
 @pytest.fixture(params=[1, 2, 3])

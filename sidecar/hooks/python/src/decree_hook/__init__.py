@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 # The module to patch, and the functions in this package that patch it.
 PATCHES = {
-    "time": "clock:patch_time",
+    "time": "clock:patch_time monotonic:patch_time",
     "datetime": "clock:patch_datetime",
     "os": "entropy:patch_os",
     "random": "stdlib_random:patch_random",
@@ -34,10 +34,15 @@ PATCHES = {
     "subprocess": "waits:patch_subprocess",
     "gevent.hub": "waits:patch_gevent",
     "asyncio.tasks": "async_waits:patch_tasks ordering:patch_tasks tasks:patch_eager_tasks",
-    "asyncio.timeouts": "async_waits:patch_timeouts",
-    "asyncio.base_events": "async_waits:patch_event_loop tasks:patch_event_loop results:patch_event_loop",
-    "uvloop": "async_waits:patch_uvloop tasks:patch_uvloop results:patch_uvloop",
+    "asyncio.timeouts": "async_waits:patch_timeouts deadlines:patch_timeouts",
+    "asyncio.events": "deadlines:patch_timer_handles",
+    "asyncio.base_events": (
+        "async_waits:patch_event_loop tasks:patch_event_loop results:patch_event_loop deadlines:patch_event_loop"
+    ),
+    "uvloop": "async_waits:patch_uvloop tasks:patch_uvloop results:patch_uvloop deadlines:patch_uvloop",
     "anyio": "async_waits:patch_anyio",
+    "anyio._backends._asyncio": "deadlines:patch_cancel_scopes",
+    "anyio._core._eventloop": "deadlines:patch_anyio_sleep",
     "anyio.to_thread": "results:patch_anyio_threads",
     "http.client": "calls:patch_http_client",
     "httpcore": "calls:patch_httpcore",

@@ -6,6 +6,7 @@ import sys
 
 from .clock import advance
 from .context import Scope, command_scope, current
+from .deadlines import remaining
 from .forks import fork, has_forks
 from .patching import rebind, replaces
 
@@ -67,12 +68,21 @@ def patch_tasks(module: Any) -> None:
 
 def patch_timeouts(module: Any) -> None:
     real_timeout, real_exit = module.timeout, module.Timeout.__aexit__
+    real_timeout_at = module.timeout_at
 
     @replaces(module, "timeout")
     def timeout(delay: float | None) -> Any:
         manager, scope = real_timeout(delay), command_scope()
         if scope is not None:
             manager._decree_wait = scope, delay
+        return manager
+
+    @replaces(module, "timeout_at")
+    def timeout_at(when: float | None) -> Any:
+        manager = real_timeout_at(when)
+        delay = remaining(when)
+        if delay is not None:
+            manager._decree_wait = command_scope(), delay
         return manager
 
     @replaces(module.Timeout, "__aexit__")
@@ -84,7 +94,7 @@ def patch_timeouts(module: Any) -> None:
                 advance(*self._decree_wait)
 
     if hasattr(sys.modules["asyncio"], "timeout"):
-        rebind({id(real_timeout): timeout})
+        rebind({id(real_timeout): timeout, id(real_timeout_at): timeout_at})
 
 
 def _patch_timers(loop_class: Any) -> None:

@@ -40,6 +40,16 @@ vars(real_time).update(vars(_time))
 
 def now(scope: Scope) -> int:
     """Reads the command's clock, in nanoseconds since the epoch."""
+    time = waited_time(scope)
+    scope.reads += 1
+    limit = BUSY_READS_IN_LOAD if scope.request.is_load else BUSY_READS
+    if scope.reads > limit:
+        time += (scope.reads - limit) * BUSY_STEP
+    return time
+
+
+def waited_time(scope: Scope) -> int:
+    """Returns the log time plus the waits that count. The wall clock and the monotonic clock both build on it."""
     request = scope.request
     waits = request.waits.get(scope.waited)
     if waits is not None and waits is not scope.seen_waits:
@@ -47,13 +57,9 @@ def now(scope: Scope) -> int:
         scope.lagging_reads += 1
         if scope.lagging_reads > LAGGING_READS:
             _add_wait(scope, waits[1] - scope.waited)
-    scope.reads += 1
     time = request.time + scope.waited
     if scope.short_waits <= SHORT_WAITS_TOTAL:
         time -= scope.short_waits
-    limit = BUSY_READS_IN_LOAD if request.is_load else BUSY_READS
-    if scope.reads > limit:
-        time += (scope.reads - limit) * BUSY_STEP
     return time
 
 

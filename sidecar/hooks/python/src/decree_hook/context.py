@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from .generator import Entropy
+    from .polling import Reading
     from .sequencer import Sequencer
 
 # Seconds for which work keeps a command's values after the application has handled the request. Background
@@ -52,6 +53,7 @@ class Request:
         "entropy",
         "expires",
         "generator",
+        "has_stalled",
         "in_flight",
         "is_command",
         "is_load",
@@ -72,6 +74,8 @@ class Request:
     time: int
     # For each clock offset at which expired waits began: their number, and the latest offset at which one ended.
     waits: dict[int, tuple[int, int]]
+    # True once the hook has warned that the command's monotonic clock includes real time.
+    has_stalled: bool
     # One for each event loop on which the command has ordered work.
     sequencers: dict[object, Sequencer]
     # The monotonic time at which the grace period ends.
@@ -99,6 +103,7 @@ class Request:
         request.is_load = position is None
         request.may_overlap, request.began, request.ended = generator >= 3, next(_events), _NEVER
         request.sequencers = {}
+        request.has_stalled = False
         # In a class without keys, the previous command has its response even if its handler still runs.
         previous, process.latest_command = process.latest_command, (None if request.may_overlap else request)
         if previous is not None:
@@ -123,11 +128,13 @@ class Scope:
         "entropy",
         "expires",
         "lagging_reads",
+        "reading",
         "reads",
         "request",
         "seen_waits",
         "short_waits",
         "source",
+        "ticks",
         "waited",
         "works_on",
     )
@@ -141,6 +148,10 @@ class Scope:
         # What `clock.now` needs in order to recognize a loop that waits on the clock.
         self.reads = self.lagging_reads = 0
         self.seen_waits: tuple[int, int] | None = None
+        # The latest read of the monotonic clock.
+        self.reading: Reading | None = None
+        # Each module's number of reads of `perf_counter`. Copies share the dictionary, so it is replaced, not changed.
+        self.ticks: dict[str, int] = {}
         # The queue through which the work arrived, if any.
         self.source: object = None
         # The queue from which the work has taken an item of its own command, if any.
@@ -154,6 +165,8 @@ class Scope:
             scope.entropy, scope.works_on = self.entropy, self.works_on
         scope.waited, scope.reads, scope.source, scope.expires = self.waited, self.reads, self.source, self.expires
         scope.short_waits = self.short_waits
+        scope.reading = self.reading
+        scope.ticks = self.ticks
         return scope
 
     def resumed(self, source: object) -> Scope:

@@ -7,6 +7,7 @@ from hmac import compare_digest
 
 from ..context import Request, Scope, current, process
 from ..generator import Entropy
+from ..monotonic import note_command
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -35,7 +36,9 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | None:
                 generator, milliseconds = map(int, command.group(1, 3))
                 position = None if command[2] == "load" else int(command[2])
                 entropy = Entropy(bytes.fromhex(command[4]))
-                return Request.command(generator, position, milliseconds * 1_000_000, entropy)
+                request = Request.command(generator, position, milliseconds * 1_000_000, entropy)
+                note_command(request)
+                return request
     return Request()
 
 
