@@ -13,6 +13,7 @@ const { hookResults } = require('./results.cjs');
 const { exposeRuntime } = require('./runtime.cjs');
 const { hookServers } = require('./server.cjs');
 const { hookSockets } = require('./sockets.cjs');
+const { hookBuiltinSqlite } = require('./sql-drivers.cjs');
 const { hookTimers } = require('./timers.cjs');
 const { hookVmContexts } = require('./vm.cjs');
 
@@ -29,6 +30,7 @@ function install(token) {
   hookSockets();
   hookCalls();
   hookResults();
+  hookBuiltinSqlite();
   hookLoaders();
   syncBuiltinESMExports();
   // Last, so that the probe is answered only if everything else is in place.

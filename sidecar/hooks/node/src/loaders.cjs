@@ -12,12 +12,14 @@ const { QUEUE_RULES, adaptQueueExports } = require('./queues.cjs');
 const { rewrite } = require('./rewrite.cjs');
 const { RUNTIME } = require('./runtime.cjs');
 const { SIGNER_RULES, noteSigner } = require('./signers.cjs');
+const { noteSqliteImport } = require('./sql-drivers.cjs');
+const { SQL_RULES } = require('./sql-rules.cjs');
 const { stackIncludes } = require('./stack.cjs');
 const { isTracer, noteTracer } = require('./tracers.cjs');
 const { noteImport, runIn } = require('./tracking.cjs');
 const { warnIfUncovered } = require('./uncovered.cjs');
 
-const RULES = [...AGENT_RULES, ...CACHE_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES, ...SIGNER_RULES];
+const RULES = [...AGENT_RULES, ...CACHE_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES, ...SIGNER_RULES, ...SQL_RULES];
 /** Allows for a few wrappers around `fs`, such as those of tracing agents. */
 const LOADER_STACK_DEPTH = 6;
 /** Packages that work only if they load after the hook. An alias may add a version to the name. */
@@ -97,6 +99,7 @@ function adaptImport(content, url) {
  */
 function adapt(source, file) {
   if (typeof source !== 'string') return source;
+  noteSqliteImport(source);
   return rewrite(isTracer(file) ? source.replace(/(?<![\w$.])Math\.random\(\)/g, `${RUNTIME}.tracerRandom()`) : source, RULES);
 }
 

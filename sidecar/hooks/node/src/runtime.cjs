@@ -5,6 +5,7 @@ const { randomInt } = require('node:crypto');
 const { branched } = require('./branches.cjs');
 const { forCaller } = require('./callers.cjs');
 const { countsFromEpoch } = require('./monotonic.cjs');
+const { adaptBetterSqlite } = require('./sql-drivers.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { bind, currentContext, runIn } = require('./tracking.cjs');
 
@@ -48,6 +49,7 @@ function exchange(key, state, initial, since = 1) {
 }
 
 const runtime = {
+  adaptBetterSqlite,
   bind,
   branched,
   countsFromEpoch,

@@ -8,6 +8,7 @@ const { HEADER_NAME, parseHeader } = require('./header.cjs');
 const { endStartup } = require('./math.cjs');
 const { alignMonotonicClock } = require('./monotonic.cjs');
 const { patch, superOf } = require('./patch.cjs');
+const { coverConnections } = require('./sql-connections.cjs');
 const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
 
 const PROBE_PATH = '/.decree/hook';
@@ -107,6 +108,7 @@ function hookRequestEvents(prototype) {
     if (typeof instruction === 'object') {
       exchange.command = beginCommand(instruction.version, instruction.position, instruction.time, instruction.entropy);
       alignMonotonicClock(exchange.command);
+      coverConnections(exchange.command);
     }
     response[EXCHANGE] = exchange;
     return runIn(exchange.command?.context, parent.emit, this, args);

@@ -10,7 +10,6 @@ const unreported = new Map([
   ['@node-rs/argon2', 'salts'],
   ['@node-rs/bcrypt', 'salts'],
   ['@paralleldrive/cuid2', 'IDs'],
-  ['better-sqlite3', "SQL's time and random values"],
   ['bson', 'new ObjectIds'],
   ['jsrsasign', 'new keys and randomized signatures'],
   ['sm-crypto', 'new keys and randomized signatures'],

@@ -38,10 +38,11 @@ function commandHeader({ token = TOKEN, version = GENERATOR, position = 7, time 
 let sharedDirectory;
 
 class Replica {
-  /** Starts a program that sends its port over IPC. */
-  static async start({ program = path.join(__dirname, 'server.cjs'), flags = [], env = undefined } = {}) {
+  /** Starts a program that sends its port over IPC. With `capturesErrors`, `stopAndReadErrors` returns its standard error. */
+  static async start({ program = path.join(__dirname, 'server.cjs'), flags = [], env = undefined, capturesErrors = false } = {}) {
     env ??= hookEnvironment((sharedDirectory ??= createHookDirectory()));
-    const child = spawn(NODE, ['--no-warnings', ...flags, program], { env, stdio: ['ignore', 'inherit', 'inherit', 'ipc'] });
+    const stdio = ['ignore', 'inherit', capturesErrors ? 'pipe' : 'inherit', 'ipc'];
+    const child = spawn(NODE, ['--no-warnings', ...flags, program], { env, stdio });
     const [port] = await once(child, 'message', { signal: AbortSignal.timeout(TIMEOUT_MS) });
     return new Replica(child, port);
   }
@@ -81,6 +82,12 @@ class Replica {
     this.agent.destroy();
     this.child.kill();
   }
+
+  async stopAndReadErrors() {
+    const chunks = this.child.stderr.toArray();
+    this.stop();
+    return Buffer.concat(await chunks).toString();
+  }
 }
 
 async function readResponse(request) {
@@ -101,6 +108,7 @@ module.exports = {
   /** The first two version 4 UUIDs for `ENTROPY`. The Python hook has the same. */
   UUIDS: ['65763a76-ecce-46c5-8906-463f93528996', '1ce372ee-4e22-487a-a932-4da0c49e532f'],
   LOG_TIME,
+  NODE,
   Replica,
   TIMEOUT_MS,
   TOKEN,
