@@ -7,6 +7,7 @@ const { AGENT_RULES } = require('./agents.cjs');
 const { CACHE_RULES } = require('./caches.cjs');
 const { CLIENT_RULES } = require('./clients.cjs');
 const { ID_RULES } = require('./id-libraries.cjs');
+const { warnIfMismatched } = require('./mismatches.cjs');
 const { patch } = require('./patch.cjs');
 const { QUEUE_RULES, adaptQueueExports } = require('./queues.cjs');
 const { rewrite } = require('./rewrite.cjs');
@@ -100,7 +101,10 @@ function adaptImport(content, url) {
 function adapt(source, file) {
   if (typeof source !== 'string') return source;
   noteSqliteImport(source);
-  return rewrite(isTracer(file) ? source.replace(/(?<![\w$.])Math\.random\(\)/g, `${RUNTIME}.tracerRandom()`) : source, RULES);
+  const traced = isTracer(file) ? source.replace(/(?<![\w$.])Math\.random\(\)/g, `${RUNTIME}.tracerRandom()`) : source;
+  const adapted = rewrite(traced, RULES);
+  warnIfMismatched(file, adapted);
+  return adapted;
 }
 
-module.exports = { hookLoaders };
+module.exports = { adapt, hookLoaders };

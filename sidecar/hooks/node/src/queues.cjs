@@ -28,7 +28,7 @@ const QUEUE_RULES = [
     rewrite: bindLastName,
   },
   {
-    // p-queue 6 and later.
+    // p-queue 6 and 9.
     marker: 'async add(',
     pattern: () => code`async add\(<task>, ID = \{\}\) \{(?!;)(?=[^]{1,2000}?new Promise\([^]{1,500}?= async \(\) => \{[^]{0,300}?this\.[#\w$]+\+\+)`,
     rewrite: (text, { task }) => `${text};${task}=${RUNTIME}.bind(${task});`,

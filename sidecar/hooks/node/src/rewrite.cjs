@@ -1,7 +1,8 @@
 // Finds and rewrites known pieces of library code.
 //
 // Rules match the shape of the code, not file or variable names, so they also apply to bundled and minified copies.
-// A rewrite must keep line numbers, and its result must not match the rule again.
+// A rewrite must keep line numbers, and its result must not match the rule again. A rule for a known package also
+// needs an entry in `mismatches.cjs`.
 'use strict';
 
 /**
