@@ -16,6 +16,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
 from decree_hook import install
 from decree_hook.context import Request, Scope, run_in
 from decree_hook.generator import Entropy
+from decree_hook.monotonic import note_command
 
 RUNS = 5
 DRAWS = 20_000
@@ -29,7 +30,7 @@ def microseconds(draw: Callable[[], object]) -> float:
 
 
 def measure(label: str) -> None:
-    for draw in (random.random, uuid.uuid4):
+    for draw in (random.random, uuid.uuid4, time.monotonic):
         print(f"{label}, {draw.__name__}: {statistics.median(microseconds(draw) for _ in range(RUNS)):.2f} µs")
 
 
@@ -38,8 +39,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "token").write_text("0" * 64)
         install(directory, lambda _status: None)
-    for generator in (2, 4):
-        run_in(Scope(Request.command(generator, 1, 0, Entropy(bytes(32)))), measure, f"generator {generator}")
+    for generator in (2, 4, 5):
+        request = Request.command(generator, 1, 0, Entropy(bytes(32)))
+        note_command(request)
+        run_in(Scope(request), measure, f"generator {generator}")
 
 
 if __name__ == "__main__":
