@@ -21,6 +21,7 @@ import dev.decree.hook.jdk.SecureGenerators;
 import dev.decree.hook.jdk.Signatures;
 import dev.decree.hook.jdk.Stages;
 import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.jdk.Timeouts;
 import dev.decree.hook.jdk.Timers;
 import dev.decree.hook.jdk.Tls;
 import dev.decree.hook.jdk.Waits;
@@ -61,6 +62,7 @@ final class Rules {
 
         add(WallClock.rules());
         add(Waits.rules());
+        add(Timeouts.rules());
         add(Generators.rules());
         add(SecureGenerators.rules());
         add(Signatures.rules());

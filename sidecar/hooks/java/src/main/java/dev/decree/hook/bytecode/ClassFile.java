@@ -76,6 +76,10 @@ public final class ClassFile {
         return output.bytes(body.toArray()).toArray();
     }
 
+    int majorVersion() {
+        return ByteReader.u2(bytes, 6);
+    }
+
     ConstantPool pool() {
         return pool;
     }

@@ -75,6 +75,16 @@ final class Code {
         return false;
     }
 
+    boolean callsStatic(int method) {
+        for (int offset = 0; offset < instructions.length; offset = Opcodes.next(instructions, offset)) {
+            if (Opcodes.at(instructions, offset) == Opcodes.INVOKESTATIC
+                    && ByteReader.u2(instructions, offset + 1) == method) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     /** Adds code at the entry, before each return, and for when an exception leaves the method. Each may be empty. */
     void surround(Snippet onEntry, Snippet onReturn, Snippet onThrow) {
         Relocation.Insertion epilogue = new Relocation.Insertion(onReturn.toAlignedBytes(), new byte[0]);

@@ -140,6 +140,22 @@ final class ConstantPool {
         return found;
     }
 
+    /** Does the same for the members of all classes. */
+    List<Integer> findReferences(String name, String descriptor) {
+        List<Integer> found = new ArrayList<>();
+        for (int index = firstReference[name.charAt(0)]; index != 0; index = nextReference[index]) {
+            if (textEquals(nameOf(index), name) && textEquals(descriptorOf(index), descriptor)) {
+                found.add(index);
+            }
+        }
+        return found;
+    }
+
+    /** Returns the class that a reference names in the original class file. */
+    String ownerName(int reference) {
+        return text(ownerOf(reference));
+    }
+
     /** Returns the indexes of the references whose owner, name and descriptor begin with those of any pattern. */
     Set<Integer> findReferencesByPrefix(Member[] patterns) {
         Set<Integer> found = new HashSet<>();

@@ -7,6 +7,7 @@ final class Opcodes {
     static final int ILOAD = 0x15;
     static final int ALOAD_0 = 0x2a;
     static final int ISTORE = 0x36;
+    static final int DUP2 = 0x5c;
     static final int IINC = 0x84;
     static final int IFEQ = 0x99;
     static final int JSR = 0xa8;

@@ -24,6 +24,14 @@ final class Snippet {
         push(Opcodes.LDC_W).u2(pool.addString(method.owner().name()));
     }
 
+    void loadClass(String name) {
+        push(Opcodes.LDC_W).u2(pool.addClass(name));
+    }
+
+    void duplicateLong() {
+        push(Opcodes.DUP2);
+    }
+
     void loadMethodName() {
         String name = String.join(
                 ".", method.owner().name().replace('/', '.'), method.member().name());

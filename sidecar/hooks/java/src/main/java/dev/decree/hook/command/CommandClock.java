@@ -53,6 +53,11 @@ public final class CommandClock {
         }
     }
 
+    /** Records a wait for a certain time, which the clock then shows. */
+    public synchronized void addDelay(long nanos) {
+        millis += -Math.floorDiv(-nanos, NANOS_PER_MILLI);
+    }
+
     synchronized CommandClock copy() {
         CommandClock copy = at(millis);
         copy.reads = reads;

@@ -63,8 +63,13 @@ public final class Scopes {
 
     /** Returns whether the running code belongs to a command of this generator or a later one. */
     public static boolean hasGenerator(int first) {
+        return currentFrom(first) != null;
+    }
+
+    /** Returns the {@linkplain #current current} scope if it has this generator or a later one, or else null. */
+    public static Scope currentFrom(int firstGenerator) {
         Scope scope = current();
-        return scope != null && scope.command().hasGenerator(first);
+        return scope != null && scope.command().hasGenerator(firstGenerator) ? scope : null;
     }
 
     /** Returns whether the current scope is the one in which the thread was started. */

@@ -11,9 +11,12 @@ import dev.decree.hook.bytecode.Call;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Redirect;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.bytecode.StaticCallEdit;
 import dev.decree.hook.command.Caller;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
+import java.io.IOException;
+import java.nio.channels.Selector;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
@@ -21,15 +24,28 @@ import java.util.concurrent.locks.LockSupport;
 
 /**
  * Advances a command's clock by the nominal length of each sleep and each timeout that expires, so that a loop which
- * waits for a deadline ends.
+ * waits for a deadline ends. From generator 5 on, {@link Timeouts} counts the timeouts.
  */
 public final class Waits {
     private static final String CONCURRENT = "java/util/concurrent/";
 
     private record Wait(long start, long nanos) {}
 
-    /** The timed wait in the JDK that a command's thread is in. */
+    /** The timed wait in the JDK that a command's thread is in, before generator 5. */
     private static final ThreadLocal<Wait> CURRENT = new ThreadLocal<>();
+
+    private static final ClassValue<Boolean> INHERITS_SLEEP = new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            try {
+                return Thread.class.isAssignableFrom(type)
+                        && type.getMethod("sleep", long.class).getDeclaringClass() == Thread.class;
+            } catch (NoSuchMethodException | LinkageError error) {
+                // Another method of the class refers to a library that is absent.
+                return false;
+            }
+        }
+    };
 
     private Waits() {}
 
@@ -38,7 +54,9 @@ public final class Waits {
         return List.of(
                 Redirect.staticMethod("java/lang/Thread", "sleep", Waits.class, "sleep"),
                 Redirect.staticMethod(CONCURRENT + "locks/LockSupport", "parkNanos", Waits.class, "parkNanos"),
-                Redirect.instanceMethod("java/lang/Object", "wait", Waits.class, "waitOn"));
+                Redirect.instanceMethod("java/lang/Object", "wait", Waits.class, "waitOn"),
+                Redirect.instanceMethod("java/nio/channels/Selector", "select", Waits.class, "select"),
+                new StaticCallEdit("java/lang/Thread", "sleep", call(Waits.class, "afterSleepOf")));
     }
 
     public static List<Rule> rules() {
@@ -78,6 +96,19 @@ public final class Waits {
         }
     }
 
+    /** Counts a call such as {@code sleep(100)} in a subclass of {@code Thread}. */
+    public static void afterSleepOf(long millis, Class<?> type) {
+        if (Scopes.hasGenerator(5) && INHERITS_SLEEP.get(type)) {
+            advance(TimeUnit.MILLISECONDS.toNanos(millis));
+        }
+    }
+
+    public static void parkNanos(Object blocker, long nanos) {
+        Timeouts.beginNanos(nanos);
+        LockSupport.parkNanos(blocker, nanos);
+        Timeouts.end();
+    }
+
     public static void parkNanos(long nanos) {
         begin(nanos, TimeUnit.NANOSECONDS);
         LockSupport.parkNanos(nanos);
@@ -93,18 +124,39 @@ public final class Waits {
         }
     }
 
+    public static void waitOn(Object monitor, long millis, int nanos) throws InterruptedException {
+        Timeouts.beginNanos(TimeUnit.MILLISECONDS.toNanos(millis) + nanos);
+        try {
+            monitor.wait(millis, nanos);
+        } finally {
+            Timeouts.end();
+        }
+    }
+
+    public static int select(Selector selector, long millis) throws IOException {
+        Timeouts.begin(millis, TimeUnit.MILLISECONDS);
+        try {
+            return selector.select(millis);
+        } finally {
+            Timeouts.end();
+        }
+    }
+
     public static void beginMillis(long millis) {
         begin(millis, TimeUnit.MILLISECONDS);
     }
 
     public static void begin(long timeout, TimeUnit unit) {
-        if (timeout > 0 && unit != null && Scopes.current() != null) {
+        Timeouts.begin(timeout, unit);
+        Scope scope = Scopes.current();
+        if (timeout > 0 && unit != null && scope != null && !scope.command().hasGenerator(5)) {
             CURRENT.set(new Wait(System.nanoTime(), unit.toNanos(timeout)));
         }
     }
 
     /** A wait has expired if it took its whole timeout. */
     public static void end() {
+        Timeouts.end();
         Wait wait = CURRENT.get();
         if (wait == null) {
             return;

@@ -58,7 +58,8 @@ public final class Replica implements AutoCloseable {
         return header(NEWEST_GENERATOR, position, logTime);
     }
 
-    private static String header(int generator, long position, long logTime) {
+    /** Does the same for a log with this generator. */
+    public static String header(int generator, long position, long logTime) {
         return "%s %d %d %d %064x".formatted(TOKEN, generator, position, logTime, position);
     }
 
