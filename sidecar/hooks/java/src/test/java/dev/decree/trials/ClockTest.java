@@ -127,12 +127,15 @@ class ClockTest {
 
     @Test
     void aBusyLoopOnTheClockEnds() throws Exception {
-        assertEquals("60001", first().command(() -> {
-            while (elapsed() < 60_000) {
-                Thread.onSpinWait();
-            }
-            return elapsed();
-        }));
+        assertEquals("60001", first().commandOfGenerator(4, () -> spinFor(60_000)));
+        assertEquals("500", first().commandOfGenerator(5, () -> spinFor(500)));
+    }
+
+    private static long spinFor(long millis) {
+        while (elapsed() < millis) {
+            Thread.onSpinWait();
+        }
+        return elapsed();
     }
 
     @Test

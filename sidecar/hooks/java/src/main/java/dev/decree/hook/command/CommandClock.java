@@ -7,10 +7,16 @@ package dev.decree.hook.command;
  * ends, by rules that never depend on real time.
  */
 public final class CommandClock {
-    /** After this many reads the code is taken for a busy loop, and each further read adds a millisecond. */
+    /** After this many reads the code is taken for a busy loop, and further reads advance the clock. */
     static final long BUSY_READS = 100_000;
     /** Loading a snapshot may read the clock for every row, and must not pass the time of the next command. */
     static final long BUSY_READS_IN_LOAD = 10_000_000;
+
+    /**
+     * From generator 5 on, this many busy reads add a millisecond. Before, each one did, so a large import ended
+     * minutes after the time of the next command.
+     */
+    static final long READS_PER_MILLI = 1_000;
 
     private static final long NANOS_PER_MILLI = 1_000_000;
     /**
@@ -22,18 +28,21 @@ public final class CommandClock {
     private static final long SHORT_WAITS_TOTAL = 2_000 * NANOS_PER_MILLI;
 
     private final long busyReads;
+    private final long readsPerMilli;
     private long millis;
     private long reads;
     private long shortWaits;
 
-    CommandClock(long millis, long busyReads) {
+    CommandClock(long millis, long busyReads, long readsPerMilli) {
         this.millis = millis;
         this.busyReads = busyReads;
+        this.readsPerMilli = readsPerMilli;
     }
 
     /** Reads the clock for the application, in milliseconds since the epoch. */
     public synchronized long read() {
-        if (++reads > busyReads) {
+        reads++;
+        if (reads > busyReads && (reads - busyReads) % readsPerMilli == 0) {
             millis++;
         }
         return peek();
@@ -66,6 +75,6 @@ public final class CommandClock {
     }
 
     CommandClock at(long otherMillis) {
-        return new CommandClock(otherMillis, busyReads);
+        return new CommandClock(otherMillis, busyReads, readsPerMilli);
     }
 }

@@ -30,7 +30,8 @@ public final class Scope {
     static Scope begin(int generator, String position, long logTime, byte[] seed) {
         Command command = new Command(generator, position);
         long busyReads = command.isLoad() ? CommandClock.BUSY_READS_IN_LOAD : CommandClock.BUSY_READS;
-        CommandClock clock = new CommandClock(logTime, busyReads);
+        long readsPerMilli = command.hasGenerator(5) ? CommandClock.READS_PER_MILLI : 1;
+        CommandClock clock = new CommandClock(logTime, busyReads, readsPerMilli);
         return new Scope(command, new Entropy(seed), new ConcurrentHashMap<>(), clock, null);
     }
 

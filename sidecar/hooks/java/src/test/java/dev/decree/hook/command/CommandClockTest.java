@@ -23,11 +23,20 @@ class CommandClockTest {
     @ParameterizedTest
     @CsvSource({"1, 100000", "load, 10000000"})
     void theClockStandsStillUntilItIsReadInABusyLoop(String position, int freeReads) {
-        CommandClock busy = Scope.begin(5, position, 0, new byte[0]).clock();
+        CommandClock busy = Scope.begin(4, position, 0, new byte[0]).clock();
         for (int i = 1; i < freeReads; i++) {
             busy.read();
         }
         assertEquals(List.of(0L, 1L, 2L), List.of(busy.read(), busy.read(), busy.read()));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"100999, 0", "101000, 1", "400000, 300"})
+    void aThousandBusyReadsAddAMillisecondInGenerator5(int reads, long expected) {
+        for (int i = 0; i < reads; i++) {
+            clock.read();
+        }
+        assertEquals(expected, clock.peek());
     }
 
     @Test
