@@ -1,6 +1,7 @@
 package dev.decree.hook;
 
 import dev.decree.hook.command.HookHeader;
+import dev.decree.hook.command.MonotonicTime;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.servers.Requests;
@@ -58,8 +59,9 @@ public final class Agent {
 
     private static void install(Instrumentation instrumentation) throws UnmodifiableClassException {
         Rules rules = new Rules();
-        // Edited code calls into `Scopes` while classes initialize, so its own classes must be ready before.
+        // Edited code calls these while classes initialize, so their own classes must be ready before.
         Scopes.initialEntropy();
+        MonotonicTime.nanoTime();
         Set<Class<?>> edited = new HashSet<>();
         List<Class<?>> pending = unedited(instrumentation, rules, edited);
         instrumentation.addTransformer(new Transformer(rules), true);

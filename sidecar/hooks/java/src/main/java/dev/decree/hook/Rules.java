@@ -17,6 +17,7 @@ import dev.decree.hook.command.Role;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.jdk.Generators;
+import dev.decree.hook.jdk.MonotonicClock;
 import dev.decree.hook.jdk.SecureGenerators;
 import dev.decree.hook.jdk.Signatures;
 import dev.decree.hook.jdk.Stages;
@@ -27,9 +28,11 @@ import dev.decree.hook.jdk.Tls;
 import dev.decree.hook.jdk.Waits;
 import dev.decree.hook.jdk.WallClock;
 import dev.decree.hook.libraries.BouncyCastle;
+import dev.decree.hook.libraries.Caffeine;
 import dev.decree.hook.libraries.Coroutines;
 import dev.decree.hook.libraries.DroolsTimers;
 import dev.decree.hook.libraries.EventLoops;
+import dev.decree.hook.libraries.GuavaRateLimiter;
 import dev.decree.hook.libraries.H2;
 import dev.decree.hook.libraries.HibernateIds;
 import dev.decree.hook.libraries.WebFlux;
@@ -47,6 +50,7 @@ final class Rules {
     private final Map<String, List<Rule>> bySimpleName = new HashMap<>();
     private final List<Edit> forEveryClass;
     private final List<Edit> forIntermediaries = new ArrayList<>();
+    private final List<Edit> withRealNanoTime = new ArrayList<>();
     private final List<Edit> forApplication = new ArrayList<>();
 
     Rules() {
@@ -57,10 +61,20 @@ final class Rules {
         forIntermediaries.add(WallClock.applicationEdit());
         forIntermediaries.addAll(Waits.applicationEdits());
 
-        forApplication.addAll(forIntermediaries);
-        forApplication.add(CallSites.applicationEdit());
+        withRealNanoTime.addAll(forIntermediaries);
+        withRealNanoTime.add(CallSites.applicationEdit());
 
+        forApplication.addAll(withRealNanoTime);
+        forApplication.add(MonotonicClock.applicationEdit());
+
+        addJdkRules();
+        addHttpRules();
+        addLibraryRules();
+    }
+
+    private void addJdkRules() {
         add(WallClock.rules());
+        add(MonotonicClock.rules());
         add(Waits.rules());
         add(Timeouts.rules());
         add(Generators.rules());
@@ -71,7 +85,9 @@ final class Rules {
         add(Tasks.rules());
         add(Stages.rules());
         add(Timers.rules());
+    }
 
+    private void addHttpRules() {
         add(JdkServer.rules());
         add(Tomcat.rules());
         add(Jetty.rules());
@@ -81,10 +97,14 @@ final class Rules {
         add(OkHttp.rules());
         add(ApacheClients.rules());
         add(NettyClients.rules());
+    }
 
+    private void addLibraryRules() {
         add(EventLoops.rules());
         add(Coroutines.rules());
         add(BouncyCastle.rules());
+        add(Caffeine.rules());
+        add(GuavaRateLimiter.rules());
         add(WebFlux.rules());
         add(H2.rules());
         add(HibernateIds.rules());
@@ -99,7 +119,8 @@ final class Rules {
         return switch (Role.of(className)) {
             case INFRASTRUCTURE -> forEveryClass;
             case INTERMEDIARY -> forIntermediaries;
-            case APPLICATION, REACTIVE -> forApplication;
+            case REACTIVE -> withRealNanoTime;
+            case APPLICATION -> MonotonicClock.staysReal(className) ? withRealNanoTime : forApplication;
         };
     }
 

@@ -60,9 +60,9 @@ class ClockTest {
     }
 
     @Test
-    void theMonotonicClockStaysReal() throws Exception {
+    void theMonotonicClockStaysRealInGenerator4() throws Exception {
         Scenario nanos = () -> System.nanoTime();
-        assertNotEquals(first().command(nanos), first().command(nanos));
+        assertNotEquals(first().commandOfGenerator(4, nanos), first().commandOfGenerator(4, nanos));
     }
 
     @Test

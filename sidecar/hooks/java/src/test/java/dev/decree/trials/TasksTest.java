@@ -198,7 +198,7 @@ class TasksTest {
 
     /** Lets tasks finish in a different order each time. */
     private static String valuesAfterJitter() {
-        LockSupport.parkNanos(Math.floorMod(System.nanoTime() * 7919, 2_000_000));
+        LockSupport.parkNanos(Math.floorMod(Programs.realNanoTime() * 7919, 2_000_000));
         return values();
     }
 

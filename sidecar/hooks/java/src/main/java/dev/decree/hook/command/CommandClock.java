@@ -1,7 +1,7 @@
 package dev.decree.hook.command;
 
 /**
- * The wall clock of one piece of a command's work.
+ * The clock of one piece of a command's work.
  *
  * <p>It stands at the log time, so an extra read changes nothing. It advances only so that a loop which waits on it
  * ends, by rules that never depend on real time.
@@ -31,6 +31,7 @@ public final class CommandClock {
     private final long readsPerMilli;
     private long millis;
     private long reads;
+    private long monotonicReads;
     private long shortWaits;
 
     CommandClock(long millis, long busyReads, long readsPerMilli) {
@@ -46,6 +47,16 @@ public final class CommandClock {
             millis++;
         }
         return peek();
+    }
+
+    /**
+     * Reads the clock in nanoseconds since the epoch, for {@link MonotonicTime}. Libraries spin on that clock for as
+     * long as a race lasts, so these reads never advance the wall clock.
+     */
+    synchronized long readNanos() {
+        monotonicReads++;
+        long busyNanos = Math.max(0, monotonicReads - busyReads) * (NANOS_PER_MILLI / READS_PER_MILLI);
+        return peek() * NANOS_PER_MILLI + busyNanos;
     }
 
     /** Returns the time without counting a read. */
@@ -70,6 +81,7 @@ public final class CommandClock {
     synchronized CommandClock copy() {
         CommandClock copy = at(millis);
         copy.reads = reads;
+        copy.monotonicReads = monotonicReads;
         copy.shortWaits = shortWaits;
         return copy;
     }

@@ -14,7 +14,7 @@ import java.time.Instant;
 import java.util.List;
 
 /**
- * Makes the wall clock show a command's log time. {@code System.nanoTime} stays real.
+ * Makes the wall clock show a command's log time.
  *
  * <p>{@code System.currentTimeMillis} is native, so the hook redirects its callers.
  */

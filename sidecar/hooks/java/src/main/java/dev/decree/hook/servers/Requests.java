@@ -2,6 +2,7 @@ package dev.decree.hook.servers;
 
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Initialization;
+import dev.decree.hook.command.MonotonicTime;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.Status;
@@ -41,6 +42,7 @@ public final class Requests {
         } else if (scope == null) {
             REPLIES.put(key, Reply.READY);
         } else {
+            MonotonicTime.observe(scope);
             COMMANDS.put(key, scope);
         }
     }

@@ -22,6 +22,15 @@ public final class Programs {
         return Instant.now().toEpochMilli() + " " + UUID.randomUUID();
     }
 
+    /** Reads the real monotonic clock, also in a command. The hook does not see a call by reflection. */
+    public static long realNanoTime() {
+        try {
+            return (Long) System.class.getMethod("nanoTime").invoke(null);
+        } catch (ReflectiveOperationException error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
     /** Tells the test the program's port, and serves until the test closes the standard input or ends. */
     public static void serve(int port) throws IOException {
         System.out.println(Replica.PORT_PREFIX + port);
