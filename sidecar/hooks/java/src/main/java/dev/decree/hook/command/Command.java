@@ -12,12 +12,14 @@ public final class Command {
 
     private final int generator;
     private final String position;
+    private final long logTime;
     private volatile boolean isFinished;
     private volatile long finishedAt;
 
-    Command(int generator, String position) {
+    Command(int generator, String position, long logTime) {
         this.generator = generator;
         this.position = position;
+        this.logTime = logTime;
     }
 
     /** Returns whether the command has this generator or a later one. Generators 1 to 4 have the same values. */
@@ -28,6 +30,11 @@ public final class Command {
     /** Returns the log position in decimal. It is meaningless for a {@linkplain #isLoad load}. */
     public String position() {
         return position;
+    }
+
+    /** Returns the log time in milliseconds since the epoch. */
+    public long logTime() {
+        return logTime;
     }
 
     /** Returns whether this request loads a snapshot. It has values like a command, but its calls are not recorded. */

@@ -78,6 +78,11 @@ public final class CommandClock {
         millis += -Math.floorDiv(-nanos, NANOS_PER_MILLI);
     }
 
+    /** Moves the clock forward to a time, unless it is already later. */
+    synchronized void advanceTo(long laterMillis) {
+        millis += Math.max(0, laterMillis - peek());
+    }
+
     synchronized CommandClock copy() {
         CommandClock copy = at(millis);
         copy.reads = reads;

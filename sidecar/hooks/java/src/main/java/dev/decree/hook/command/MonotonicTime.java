@@ -33,7 +33,8 @@ public final class MonotonicTime {
     /** Records that a command has arrived. */
     public static void observe(Scope scope) {
         if (scope.command().hasGenerator(5)) {
-            long logTime = ORIGIN + TimeUnit.MILLISECONDS.toNanos(scope.clock().peek());
+            long logTime =
+                    ORIGIN + TimeUnit.MILLISECONDS.toNanos(scope.command().logTime());
             latest = new Arrival(System.nanoTime(), logTime);
         }
     }

@@ -2,6 +2,7 @@ package dev.decree.hook.command;
 
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.LongSupplier;
 
 /**
  * One thread's or task's view of a command.
@@ -16,6 +17,8 @@ public final class Scope {
     private final CommandClock clock;
     /** The {@code nanoTime} at which this work's own grace period ends, or null if it has had none. */
     private volatile Long graceEnd;
+    /** The log time of the command that has caused this work to begin, or null. */
+    private volatile LongSupplier causedAt;
 
     private Scope(
             Command command, Entropy entropy, Map<Object, Object> generatorStates, CommandClock clock, Long graceEnd) {
@@ -28,7 +31,7 @@ public final class Scope {
 
     /** Returns the scope of a new command's handler. */
     static Scope begin(int generator, String position, long logTime, byte[] seed) {
-        Command command = new Command(generator, position);
+        Command command = new Command(generator, position, logTime);
         long busyReads = command.isLoad() ? CommandClock.BUSY_READS_IN_LOAD : CommandClock.BUSY_READS;
         long readsPerMilli = command.hasGenerator(5) ? CommandClock.READS_PER_MILLI : 1;
         CommandClock clock = new CommandClock(logTime, busyReads, readsPerMilli);
@@ -81,12 +84,25 @@ public final class Scope {
     }
 
     /**
+     * Returns a continuation for work that a later command may cause to begin. Its clock then shows at least that
+     * command's time, unless its own command is still running: the order of overlapping commands is a race.
+     */
+    public Scope notBefore(LongSupplier laterTime) {
+        Scope scope = continuation();
+        scope.causedAt = laterTime;
+        return scope;
+    }
+
+    /**
      * Records that queued work begins. A replay can fill a queue much faster than its workers empty it, so the grace
      * period starts again. It does so only once, or a task that queues itself would never leave the command.
      */
     void resume() {
         if (graceEnd == null && command.isFinished()) {
             graceEnd = System.nanoTime() + Command.GRACE_NANOS;
+        }
+        if (causedAt != null && command.isFinished()) {
+            clock.advanceTo(causedAt.getAsLong());
         }
     }
 

@@ -1,14 +1,25 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Advice.replaceResult;
 import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.SUSPENDED;
 
+import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Role;
+import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
+import dev.decree.hook.command.Scopes;
+import dev.decree.hook.support.WeakIdentityMap;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Consumer;
@@ -20,18 +31,25 @@ import java.util.function.Supplier;
  *
  * <p>Depending on a race, a stage runs in the thread that adds it or in the one that completes its source. Its function
  * therefore gets a scope when it is added, and the future's own code runs outside the command.
+ *
+ * <p>A later command may complete the future, as an approval does. From generator 5 on, the stages that follow then
+ * have that command's time.
  */
 public final class Stages {
     private static final String FUTURE = "java/util/concurrent/CompletableFuture";
     private static final String KIND = "stage";
 
+    /** The log time of the latest command that has completed a future. Its stages share the object. */
+    private static final WeakIdentityMap<AtomicLong> COMPLETED_AT = new WeakIdentityMap<>();
+
     private Stages() {}
 
     public static List<Rule> rules() {
         return List.of(
-                stage("asyncSupplyStage(..)", 1, "bindSupplier"),
-                stage("completeAsync(Supplier, Executor)", 0, "bindSupplier"),
-                stage("asyncRunStage(..) | uniRunStage(..)", 1, "bindRunnable"),
+                start("asyncSupplyStage(..)", 1, "bindSupplier"),
+                start("completeAsync(Supplier, Executor)", 0, "bindSupplier"),
+                start("asyncRunStage(..)", 1, "bindAction"),
+                stage("uniRunStage(..)", 1, "bindRunnable"),
                 stage("biRunStage(..) | orRunStage(..)", 2, "bindRunnable"),
                 stage("uniApplyStage(..) | uniComposeStage(..)", 1, "bindFunction"),
                 stage("uniExceptionallyStage(..) | uniComposeExceptionallyStage(..)", 1, "bindFunction"),
@@ -42,35 +60,75 @@ public final class Stages {
                 stage("orAcceptStage(..)", 2, "bindConsumer"),
                 stage("uniWhenCompleteStage(..)", 1, "bindBiConsumer"),
                 stage("biAcceptStage(..)", 2, "bindBiConsumer"),
+                rule(
+                        FUTURE,
+                        "complete(Object) | completeExceptionally(Throwable) | cancel(boolean)",
+                        before(call(Stages.class, "complete", THIS, field("result")))),
                 rule(FUTURE, "postComplete() | orTimeout(..) | completeOnTimeout(..)", SUSPENDED));
     }
 
-    private static Rule stage(String methods, int function, String binder) {
+    /** Returns the rule for methods that run a function without waiting for another future. */
+    private static Rule start(String methods, int function, String binder) {
         return rule(
                 FUTURE, methods, replaceArgument(function, call(Stages.class, binder, argument(function))), SUSPENDED);
     }
 
-    public static Runnable bindRunnable(Runnable function) {
+    private static Rule stage(String methods, int function, String binder) {
+        Advice bind = replaceArgument(function, call(Stages.class, binder, THIS, argument(function)));
+        return rule(FUTURE, methods, bind, replaceResult(call(Stages.class, "link", THIS)), SUSPENDED);
+    }
+
+    private static Scope capture(Object source) {
+        Scope scope = Tasks.capture(KIND);
+        if (scope == null || !scope.command().hasGenerator(5)) {
+            return scope;
+        }
+        return scope.notBefore(COMPLETED_AT.getOrPut(source, new AtomicLong())::get);
+    }
+
+    /** Makes a new stage share its source's time of completion, and returns it. */
+    public static Object link(Object stage, Object source) {
+        AtomicLong completedAt = COMPLETED_AT.get(source);
+        if (completedAt != null && stage != null) {
+            COMPLETED_AT.getOrPut(stage, completedAt);
+        }
+        return stage;
+    }
+
+    /** A pool completes a future for whichever command returns a connection, so only the application counts. */
+    public static void complete(Object future, Object earlierResult) {
+        Scope scope = earlierResult == null ? Scopes.currentFrom(5) : null;
+        AtomicLong completedAt = scope == null ? null : COMPLETED_AT.get(future);
+        if (completedAt != null && Caller.find().role() == Role.APPLICATION) {
+            completedAt.accumulateAndGet(scope.command().logTime(), Math::max);
+        }
+    }
+
+    public static Runnable bindAction(Runnable function) {
         return Scoped.runnable(Tasks.capture(KIND), function);
+    }
+
+    public static Runnable bindRunnable(Object source, Runnable function) {
+        return Scoped.runnable(capture(source), function);
     }
 
     public static <T> Supplier<T> bindSupplier(Supplier<T> function) {
         return Scoped.supplier(Tasks.capture(KIND), function);
     }
 
-    public static <T, R> Function<T, R> bindFunction(Function<T, R> function) {
-        return Scoped.function(Tasks.capture(KIND), function);
+    public static <T, R> Function<T, R> bindFunction(Object source, Function<T, R> function) {
+        return Scoped.function(capture(source), function);
     }
 
-    public static <T, U, R> BiFunction<T, U, R> bindBiFunction(BiFunction<T, U, R> function) {
-        return Scoped.biFunction(Tasks.capture(KIND), function);
+    public static <T, U, R> BiFunction<T, U, R> bindBiFunction(Object source, BiFunction<T, U, R> function) {
+        return Scoped.biFunction(capture(source), function);
     }
 
-    public static <T> Consumer<T> bindConsumer(Consumer<T> function) {
-        return Scoped.consumer(Tasks.capture(KIND), function);
+    public static <T> Consumer<T> bindConsumer(Object source, Consumer<T> function) {
+        return Scoped.consumer(capture(source), function);
     }
 
-    public static <T, U> BiConsumer<T, U> bindBiConsumer(BiConsumer<T, U> function) {
-        return Scoped.biConsumer(Tasks.capture(KIND), function);
+    public static <T, U> BiConsumer<T, U> bindBiConsumer(Object source, BiConsumer<T, U> function) {
+        return Scoped.biConsumer(capture(source), function);
     }
 }
