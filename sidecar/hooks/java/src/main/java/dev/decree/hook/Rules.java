@@ -18,6 +18,7 @@ import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.jdk.Generators;
 import dev.decree.hook.jdk.MonotonicClock;
+import dev.decree.hook.jdk.Rejections;
 import dev.decree.hook.jdk.SecureGenerators;
 import dev.decree.hook.jdk.Signatures;
 import dev.decree.hook.jdk.Stages;
@@ -83,6 +84,7 @@ final class Rules {
         add(CollectionOrder.rules());
         add(Tls.rules());
         add(Tasks.rules());
+        add(Rejections.rules());
         add(Stages.rules());
         add(Timers.rules());
     }

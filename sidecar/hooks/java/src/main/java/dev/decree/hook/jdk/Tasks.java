@@ -72,8 +72,6 @@ public final class Tasks {
                 rule("java/lang/VirtualThread", "start(ThreadContainer)", startThread),
                 rule(POOL, "execute(Runnable)", SUBMIT),
                 rule(POOL, RUN_SUBMITTED),
-                // `CallerRunsPolicy` runs the task here.
-                rule(POOL, "reject(Runnable)", scoped(call(Tasks.class, "enterSubmitted", argument(0)))),
                 rule(POOL, "addWorker(..)", SUSPENDED),
                 rule(FUTURE_TASK, "<init>(Runnable, Object)", BIND_RUNNABLE),
                 rule(FUTURE_TASK, "<init>(Callable)", BIND_CALLABLE),
@@ -136,21 +134,24 @@ public final class Tasks {
 
     public static void submit(Runnable task) {
         // A `FutureTask` was bound when it was created.
-        Scope scope = task == null || task instanceof FutureTask ? null : capture("task");
-        if (scope != null) {
-            SUBMITTED.getOrPut(task, new ConcurrentLinkedQueue<>()).add(scope);
+        if (task == null || task instanceof FutureTask || Rejections.restoreScope(task)) {
+            return;
         }
+        Scope scope = capture("task");
+        if (scope != null) {
+            addSubmitted(task, scope);
+        }
+    }
+
+    static void addSubmitted(Runnable task, Scope scope) {
+        SUBMITTED.getOrPut(task, new ConcurrentLinkedQueue<>()).add(scope);
     }
 
     public static void runSubmitted(Runnable task) {
         Scoped.run(takeSubmitted(task), task);
     }
 
-    public static void enterSubmitted(Runnable task) {
-        Scopes.resume(takeSubmitted(task));
-    }
-
-    private static Scope takeSubmitted(Runnable task) {
+    static Scope takeSubmitted(Runnable task) {
         Queue<Scope> scopes = SUBMITTED.get(task);
         return scopes == null ? null : scopes.poll();
     }
