@@ -33,6 +33,7 @@ import dev.decree.hook.libraries.Caffeine;
 import dev.decree.hook.libraries.Coroutines;
 import dev.decree.hook.libraries.DroolsTimers;
 import dev.decree.hook.libraries.EventLoops;
+import dev.decree.hook.libraries.GuavaFutures;
 import dev.decree.hook.libraries.GuavaRateLimiter;
 import dev.decree.hook.libraries.H2;
 import dev.decree.hook.libraries.HibernateIds;
@@ -106,6 +107,7 @@ final class Rules {
         add(Coroutines.rules());
         add(BouncyCastle.rules());
         add(Caffeine.rules());
+        add(GuavaFutures.rules());
         add(GuavaRateLimiter.rules());
         add(WebFlux.rules());
         add(H2.rules());

@@ -64,8 +64,13 @@ public record Caller(String name, Role role) {
                 || type == ForkJoinTask.class && frame.getMethodName().equals("doExec");
     }
 
+    /** Returns a name for a class that is the same in all replicas. That of a lambda's own class has an address. */
+    public static String nameOf(Class<?> type) {
+        return withoutNumbers((type.isHidden() ? type.getNestHost() : type).getName());
+    }
+
     /** Removes the digits after each dollar sign. */
-    public static String withoutNumbers(String name) {
+    static String withoutNumbers(String name) {
         if (name.indexOf('$') < 0) {
             return name;
         }

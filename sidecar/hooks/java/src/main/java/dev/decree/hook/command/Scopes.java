@@ -18,6 +18,9 @@ public final class Scopes {
     /** Runs a method outside any command. */
     public static final Advice SUSPENDED = scoped(call(Scopes.class, "suspend"));
 
+    /** Does the same, unless the command has an earlier generator. */
+    public static final Advice SUSPENDED_FROM_GENERATOR_5 = scoped(call(Scopes.class, "suspendFromGenerator5"));
+
     private static final WeakIdentityMap<Scope> NEW_THREADS = new WeakIdentityMap<>();
 
     private static final ThreadLocal<Stack> STACKS = new ThreadLocal<>() {
@@ -108,6 +111,15 @@ public final class Scopes {
     public static void suspend() {
         Stack stack = STACKS.get();
         stack.top = new Frame(stack.top, null, stack.top.initialization);
+    }
+
+    /** Does the same, unless the command has an earlier generator. */
+    public static void suspendFromGenerator5() {
+        if (hasGenerator(5)) {
+            suspend();
+        } else {
+            reenter();
+        }
     }
 
     /** Leaves the current command for a static initializer, which runs in whichever request first needs its class. */

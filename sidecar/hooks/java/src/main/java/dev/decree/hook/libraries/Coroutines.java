@@ -42,7 +42,8 @@ public final class Coroutines {
     private Coroutines() {}
 
     public static List<Rule> rules() {
-        Advice dispatcher = scoped(call(Coroutines.class, "enterDispatcher"));
+        // A dispatcher's loop serves all requests, and how long it waits depends on real time.
+        Advice dispatcher = Scopes.SUSPENDED_FROM_GENERATOR_5;
         return List.of(
                 optionalRule(
                         LANGUAGE + "ContinuationImpl",
@@ -79,9 +80,7 @@ public final class Coroutines {
             Scopes.reenter();
             return;
         }
-        // The name of a lambda's hidden class contains an address.
-        Class<?> type = block.getClass().isHidden() ? block.getClass().getNestHost() : block.getClass();
-        Scopes.enter(scope.fork("coroutine/" + Caller.withoutNumbers(type.getName())));
+        Scopes.enter(scope.fork("coroutine/" + Caller.nameOf(block.getClass())));
     }
 
     /**
@@ -98,15 +97,6 @@ public final class Coroutines {
             endDelay(continuation, scope);
             Scopes.resume(scope);
         } else if (Scopes.hasGenerator(5) || scope == null && Scopes.isInherited()) {
-            Scopes.suspend();
-        } else {
-            Scopes.reenter();
-        }
-    }
-
-    /** A dispatcher's loop serves all requests, and how long it waits depends on real time. */
-    public static void enterDispatcher() {
-        if (Scopes.hasGenerator(5)) {
             Scopes.suspend();
         } else {
             Scopes.reenter();
