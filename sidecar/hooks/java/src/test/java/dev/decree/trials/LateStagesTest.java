@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.decree.trials.support.Jvm;
 import dev.decree.trials.support.Replica;
 import dev.decree.trials.support.Scenario;
-import java.net.http.HttpClient;
 import java.net.http.HttpResponse;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -62,16 +61,7 @@ class LateStagesTest {
     }
 
     private static long approvalTime(int generator, Scenario request) throws Exception {
-        HttpClient client =
-                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
-        send(client, request, Replica.header(generator, 1, LOG_TIME));
-        return Long.parseLong(send(client, LateStagesTest::approve, Replica.header(generator, 2, LATER)));
-    }
-
-    /** Like the sidecar, a client sends consecutive commands on one connection. */
-    private static String send(HttpClient client, Scenario scenario, String header) throws Exception {
-        return first().body(client.sendAsync(
-                first().request(scenario.path(), header).build(), HttpResponse.BodyHandlers.ofString()));
+        return Long.parseLong(first().commandsAMinuteApart(generator, request, LateStagesTest::approve));
     }
 
     private static CompletableFuture<Long> newApproval() {

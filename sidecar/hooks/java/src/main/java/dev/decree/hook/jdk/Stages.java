@@ -12,14 +12,9 @@ import static dev.decree.hook.command.Scopes.SUSPENDED;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Caller;
-import dev.decree.hook.command.Role;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
-import dev.decree.hook.command.Scopes;
-import dev.decree.hook.support.WeakIdentityMap;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Consumer;
@@ -31,16 +26,10 @@ import java.util.function.Supplier;
  *
  * <p>Depending on a race, a stage runs in the thread that adds it or in the one that completes its source. Its function
  * therefore gets a scope when it is added, and the future's own code runs outside the command.
- *
- * <p>A later command may complete the future, as an approval does. From generator 5 on, the stages that follow then
- * have that command's time.
  */
 public final class Stages {
     private static final String FUTURE = "java/util/concurrent/CompletableFuture";
     private static final String KIND = "stage";
-
-    /** The log time of the latest command that has completed a future. Its stages share the object. */
-    private static final WeakIdentityMap<AtomicLong> COMPLETED_AT = new WeakIdentityMap<>();
 
     private Stages() {}
 
@@ -63,7 +52,7 @@ public final class Stages {
                 rule(
                         FUTURE,
                         "complete(Object) | completeExceptionally(Throwable) | cancel(boolean)",
-                        before(call(Stages.class, "complete", THIS, field("result")))),
+                        before(call(CompletionTimes.class, "completeUnlessDone", THIS, field("result")))),
                 rule(FUTURE, "postComplete() | orTimeout(..) | completeOnTimeout(..)", SUSPENDED));
     }
 
@@ -75,33 +64,11 @@ public final class Stages {
 
     private static Rule stage(String methods, int function, String binder) {
         Advice bind = replaceArgument(function, call(Stages.class, binder, THIS, argument(function)));
-        return rule(FUTURE, methods, bind, replaceResult(call(Stages.class, "link", THIS)), SUSPENDED);
+        return rule(FUTURE, methods, bind, replaceResult(call(CompletionTimes.class, "link", THIS)), SUSPENDED);
     }
 
     private static Scope capture(Object source) {
-        Scope scope = Tasks.capture(KIND);
-        if (scope == null || !scope.command().hasGenerator(5)) {
-            return scope;
-        }
-        return scope.notBefore(COMPLETED_AT.getOrPut(source, new AtomicLong())::get);
-    }
-
-    /** Makes a new stage share its source's time of completion, and returns it. */
-    public static Object link(Object stage, Object source) {
-        AtomicLong completedAt = COMPLETED_AT.get(source);
-        if (completedAt != null && stage != null) {
-            COMPLETED_AT.getOrPut(stage, completedAt);
-        }
-        return stage;
-    }
-
-    /** A pool completes a future for whichever command returns a connection, so only the application counts. */
-    public static void complete(Object future, Object earlierResult) {
-        Scope scope = earlierResult == null ? Scopes.currentFrom(5) : null;
-        AtomicLong completedAt = scope == null ? null : COMPLETED_AT.get(future);
-        if (completedAt != null && Caller.find().role() == Role.APPLICATION) {
-            completedAt.accumulateAndGet(scope.command().logTime(), Math::max);
-        }
+        return CompletionTimes.follow(source, Tasks.capture(KIND));
     }
 
     public static Runnable bindAction(Runnable function) {

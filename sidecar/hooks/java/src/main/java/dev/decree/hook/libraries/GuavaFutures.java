@@ -1,7 +1,9 @@
 package dev.decree.hook.libraries;
 
+import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Advice.replaceArgument;
 import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.optionalRule;
 import static dev.decree.hook.command.Scopes.SUSPENDED_FROM_GENERATOR_5;
@@ -9,8 +11,10 @@ import static dev.decree.hook.command.Scopes.SUSPENDED_FROM_GENERATOR_5;
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
 import dev.decree.hook.command.Scopes;
+import dev.decree.hook.jdk.CompletionTimes;
 import dev.decree.hook.jdk.Tasks;
 import java.util.List;
 
@@ -26,12 +30,18 @@ public final class GuavaFutures {
     private GuavaFutures() {}
 
     public static List<Rule> rules() {
-        Advice bindListener = replaceArgument(0, call(GuavaFutures.class, "bindListener", argument(0)));
+        Advice bindListener = replaceArgument(0, call(GuavaFutures.class, "bindListener", THIS, argument(0)));
         Advice bindCombiner = replaceArgument(3, call(GuavaFutures.class, "bindCombiner", argument(3)));
         String execute = "executeListener(Runnable, Executor)";
         return List.of(
                 optionalRule(PACKAGE + "AbstractFuture", "addListener(Runnable, Executor)", bindListener),
                 optionalRule(PACKAGE + "AbstractFuture", execute, SUSPENDED_FROM_GENERATOR_5),
+                optionalRule(
+                        PACKAGE + "AbstractFuture",
+                        "complete(AbstractFuture) | complete(AbstractFuture, boolean)",
+                        before(call(CompletionTimes.class, "complete", argument(0)))),
+                optionalRule(
+                        PACKAGE + "ExecutionList", "execute()", before(call(CompletionTimes.class, "complete", THIS))),
                 optionalRule(PACKAGE + "ExecutionList", "add(Runnable, Executor)", bindListener),
                 optionalRule(PACKAGE + "ExecutionList", execute, SUSPENDED_FROM_GENERATOR_5),
                 // The function of `whenAllComplete` runs in the listener of whichever future is the last.
@@ -47,11 +57,14 @@ public final class GuavaFutures {
     }
 
     /** Guava adds some listeners only to an unfinished future. Each class of listener therefore has its own forks. */
-    public static Runnable bindListener(Runnable listener) {
+    public static Runnable bindListener(Object source, Runnable listener) {
         if (listener == null || !Scopes.hasGenerator(5) || isDelegation(listener)) {
             return listener;
         }
-        return Scoped.runnable(Tasks.capture("listener/" + Caller.nameOf(listener.getClass())), listener);
+        Scope scope = CompletionTimes.follow(source, Tasks.capture("listener/" + Caller.nameOf(listener.getClass())));
+        // The listener of `transform` is also the future that it returns.
+        CompletionTimes.link(listener, source);
+        return Scoped.runnable(scope, listener);
     }
 
     /** Guava recognizes these by their class, to complete a long chain of futures without recursion. */

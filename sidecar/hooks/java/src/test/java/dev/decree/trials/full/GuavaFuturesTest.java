@@ -14,6 +14,8 @@ import com.google.common.util.concurrent.ListenableFuture;
 import com.google.common.util.concurrent.ListenableFutureTask;
 import com.google.common.util.concurrent.SettableFuture;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.Replica;
+import dev.decree.trials.support.Scenario;
 import java.util.List;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -24,7 +26,7 @@ class GuavaFuturesTest {
     private static final ExecutorService POOL = Executors.newFixedThreadPool(2);
 
     private static volatile SettableFuture<String> shared;
-    private static volatile Future<String> ofRead;
+    private static volatile Future<String> result;
 
     @Test
     void aListenerHasTheSameValuesWhetherItRunsAtOnceOrLater() throws Exception {
@@ -65,7 +67,7 @@ class GuavaFuturesTest {
     void aReadsListenerGetsNoValuesOfTheCommandThatCompletesItsFuture() throws Exception {
         first().read(GuavaFuturesTest::listen);
         first().command(() -> shared.set(""));
-        assertRealTime(first().read(() -> await(ofRead)));
+        assertRealTime(first().read(() -> await(result)));
     }
 
     @Test
@@ -73,7 +75,24 @@ class GuavaFuturesTest {
         String direct = first().commandOfGenerator(4, () -> values());
         first().read(GuavaFuturesTest::listen);
         first().commandOfGenerator(4, () -> shared.set(""));
-        assertEquals(direct, first().read(() -> await(ofRead)));
+        assertEquals(direct, first().read(() -> await(result)));
+    }
+
+    @Test
+    void aListenerHasTheTimeOfTheCommandThatCompletesItsFuture() throws Exception {
+        Scenario request = () -> {
+            shared = SettableFuture.create();
+            ListenableFuture<String> job =
+                    Futures.transformAsync(shared, text -> Futures.submit(() -> text, POOL), POOL);
+            result = Futures.transform(job, text -> values(), directExecutor());
+            return "";
+        };
+        Scenario approve = () -> {
+            shared.set("");
+            return await(result);
+        };
+        String values = first().commandsAMinuteApart(5, request, approve);
+        assertEquals(Replica.LOG_TIME + 60_000, Long.parseLong(values.split(" ")[0]));
     }
 
     @Test
@@ -93,7 +112,7 @@ class GuavaFuturesTest {
 
     private static String listen() {
         shared = SettableFuture.create();
-        ofRead = Futures.transform(shared, text -> values(), directExecutor());
+        result = Futures.transform(shared, text -> values(), directExecutor());
         return "";
     }
 }

@@ -81,6 +81,18 @@ public final class Replica implements AutoCloseable {
         return body(send(scenario.path(), header(position, logTime)));
     }
 
+    /** Runs two commands on one connection, as the sidecar does, and returns the result of the later one. */
+    public String commandsAMinuteApart(int generator, Scenario earlier, Scenario later) throws Exception {
+        HttpClient connection =
+                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+        HttpRequest first =
+                request(earlier.path(), header(generator, 1, LOG_TIME)).build();
+        HttpRequest second =
+                request(later.path(), header(generator, 2, LOG_TIME + 60_000)).build();
+        body(connection.sendAsync(first, HttpResponse.BodyHandlers.ofString()));
+        return body(connection.sendAsync(second, HttpResponse.BodyHandlers.ofString()));
+    }
+
     /** Runs a scenario in a request without the hook's header. */
     public String read(Scenario scenario) throws Exception {
         return body(send(scenario.path(), null));
