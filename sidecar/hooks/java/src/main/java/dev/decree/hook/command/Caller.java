@@ -31,10 +31,23 @@ public record Caller(String name, Role role) {
         }
     };
 
+    private static final ClassValue<Caller> CLASSES_FROM_GENERATOR_5 = new ClassValue<>() {
+        @Override
+        protected Caller computeValue(Class<?> type) {
+            Caller original = CLASSES.get(type);
+            Role role = Groovy.isRuntime(type.getName()) ? Role.INTERMEDIARY : original.role;
+            return new Caller(Groovy.withoutScriptNumber(original.name), role);
+        }
+    };
+
     /** Finds the caller. Unless it is one of the {@link CallSites}, that takes several microseconds. */
     public static Caller find() {
         String callSite = Scopes.callSite();
-        return callSite == null ? WALKER.walk(Caller::nearest) : new Caller(withoutNumbers(callSite), Role.APPLICATION);
+        if (callSite == null) {
+            return WALKER.walk(Caller::nearest);
+        }
+        String name = withoutNumbers(callSite);
+        return new Caller(Scopes.hasGenerator(5) ? Groovy.withoutScriptNumber(name) : name, Role.APPLICATION);
     }
 
     /** Returns whether the caller gets the real clock and real randomness. */
@@ -43,13 +56,14 @@ public record Caller(String name, Role role) {
     }
 
     private static Caller nearest(Stream<StackFrame> stack) {
+        ClassValue<Caller> classes = Scopes.hasGenerator(5) ? CLASSES_FROM_GENERATOR_5 : CLASSES;
         Iterator<StackFrame> frames = stack.iterator();
         while (frames.hasNext()) {
             StackFrame frame = frames.next();
             if (beginsTask(frame)) {
                 break;
             }
-            Caller type = CLASSES.get(frame.getDeclaringClass());
+            Caller type = classes.get(frame.getDeclaringClass());
             if (type.role != Role.INTERMEDIARY) {
                 return new Caller(type.name.concat(withoutNumbers(frame.getMethodName())), type.role);
             }

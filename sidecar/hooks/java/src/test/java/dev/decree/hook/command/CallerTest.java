@@ -18,6 +18,16 @@ class CallerTest {
 
     @ParameterizedTest
     @CsvSource({
+        "Script12.run, Script.run",
+        "rules.script17000$_run_closure1.doCall, rules.script$_run_closure1.doCall",
+        "shop.Transcript2.save, shop.Transcript2.save",
+    })
+    void aNameOmitsTheNumberOfAGroovyScript(String name, String expected) {
+        assertEquals(expected, Groovy.withoutScriptNumber(name));
+    }
+
+    @ParameterizedTest
+    @CsvSource({
         "shop/Orders, APPLICATION",
         "shop/java/util/Ids, APPLICATION",
         "org/h2/engine/SessionLocal, APPLICATION",
