@@ -1,6 +1,7 @@
 package dev.decree.hook;
 
 import dev.decree.hook.command.HookHeader;
+import dev.decree.hook.command.Initialization;
 import dev.decree.hook.command.MonotonicTime;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.CollectionOrder;
@@ -33,6 +34,7 @@ public final class Agent {
                 throw new IllegalStateException("its jar must be named decree-hook.jar");
             }
             Requests.trust(new HookHeader(readToken(directory)));
+            Initialization.beginStartup();
             install(instrumentation);
         } catch (IOException
                 | URISyntaxException

@@ -8,6 +8,8 @@ import java.nio.charset.StandardCharsets;
  */
 public final class Initialization {
     private static volatile Entropy startup = new Initialization("").entropy();
+    private static volatile Thread mainThread;
+    private static volatile boolean hasReceivedRequest;
 
     private final String className;
     private Entropy entropy;
@@ -16,7 +18,22 @@ public final class Initialization {
         this.className = className;
     }
 
-    /** Records that the process has received a request, which ends its start-up. */
+    /** Records the thread that is about to run the application's {@code main}. */
+    public static void beginStartup() {
+        mainThread = Thread.currentThread();
+    }
+
+    /**
+     * Records that a request has arrived. A handler must not draw from the fixed sequence, so only the main thread
+     * keeps it. That thread may still be initializing, while the health check fails.
+     */
+    public static void onRequest() {
+        if (!hasReceivedRequest) {
+            hasReceivedRequest = true;
+        }
+    }
+
+    /** Records the sidecar's probe or a command. It sends those only after the health check has passed. */
     public static void endStartup() {
         if (startup != null) {
             startup = null;
@@ -24,7 +41,7 @@ public final class Initialization {
     }
 
     static Entropy startupEntropy() {
-        return startup;
+        return hasReceivedRequest && Thread.currentThread() != mainThread ? null : startup;
     }
 
     Entropy entropy() {

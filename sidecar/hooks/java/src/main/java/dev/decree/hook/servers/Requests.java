@@ -28,7 +28,7 @@ public final class Requests {
 
     /** Records that a request has arrived, with this value of the hook's header or null. */
     static void begin(Object key, Object headerValue) {
-        Initialization.endStartup();
+        Initialization.onRequest();
         if (!(headerValue instanceof String value)) {
             return;
         }
@@ -36,6 +36,7 @@ public final class Requests {
         if (scope == null && !header.isProbe(value)) {
             return;
         }
+        Initialization.endStartup();
         end(key);
         if (Status.hasFailed()) {
             REPLIES.put(key, Reply.REFUSED);
