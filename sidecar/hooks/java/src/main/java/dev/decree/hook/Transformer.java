@@ -3,6 +3,7 @@ package dev.decree.hook;
 import dev.decree.hook.bytecode.ClassFile;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.libraries.Uncovered;
 import dev.decree.hook.support.Status;
 import java.lang.instrument.ClassFileTransformer;
 import java.security.ProtectionDomain;
@@ -17,6 +18,7 @@ final class Transformer implements ClassFileTransformer {
     private static final String HOOK_PACKAGE = "dev/decree/hook/";
 
     private final Rules rules;
+    private final Uncovered uncovered = new Uncovered();
     private final ClassLoader platformLoader = ClassLoader.getPlatformClassLoader();
 
     Transformer(Rules rules) {
@@ -29,6 +31,7 @@ final class Transformer implements ClassFileTransformer {
         if (name != null && name.startsWith(HOOK_PACKAGE)) {
             return null;
         }
+        uncovered.warnIfListed(name);
         try {
             ClassFile file = new ClassFile(bytes);
             edit(file, loader == null || loader == platformLoader);

@@ -107,8 +107,7 @@ public final class Nonces {
             Status.warnOnce("a command signed with " + name + " under a generator that can repeat nonces."
                     + " Set app.deterministic.generator to 5, and then rotate the signing key.");
         } else if (CURRENT.get().entropy == null) {
-            Status.warnOnce("the hook does not cover signatures in " + name
-                    + ". Replicas diverge if a command stores or returns them.");
+            Status.warnUncovered("signatures in " + name);
         }
     }
 

@@ -39,7 +39,7 @@ public final class Status {
 
     /** Reports a problem that may be harmless. */
     public static void warn(String message) {
-        System.err.println("decree: warning: " + message);
+        System.err.println("decree: warning: ".concat(message));
     }
 
     /** Does the same, unless the process has already printed this message. */
@@ -47,6 +47,12 @@ public final class Status {
         if (WARNED.add(message)) {
             warn(message);
         }
+    }
+
+    /** Warns once of values that differ among replicas. A transformer may call this, so it links no {@code +}. */
+    public static void warnUncovered(String subject) {
+        warnOnce(String.join(
+                "", "the hook does not cover ", subject, ". Replicas diverge if a command stores or returns them."));
     }
 
     /** Returns whether {@link #fail} was called. */
