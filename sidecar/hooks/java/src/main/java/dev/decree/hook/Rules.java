@@ -38,6 +38,7 @@ import dev.decree.hook.libraries.GuavaRateLimiter;
 import dev.decree.hook.libraries.H2;
 import dev.decree.hook.libraries.HibernateIds;
 import dev.decree.hook.libraries.WebFlux;
+import dev.decree.hook.libraries.sqlite.Sqlite;
 import dev.decree.hook.servers.JdkServer;
 import dev.decree.hook.servers.Jetty;
 import dev.decree.hook.servers.Netty;
@@ -111,6 +112,7 @@ final class Rules {
         add(GuavaRateLimiter.rules());
         add(WebFlux.rules());
         add(H2.rules());
+        add(Sqlite.rules());
         add(HibernateIds.rules());
         add(DroolsTimers.rules());
     }

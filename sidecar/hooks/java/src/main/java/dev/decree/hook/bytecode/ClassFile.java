@@ -5,7 +5,7 @@ import java.util.List;
 
 /** A class file that is being edited. Whatever no {@link Edit} touches is copied byte for byte. */
 public final class ClassFile {
-    private static final int MAGIC = 0xcafebabe;
+    static final int MAGIC = 0xcafebabe;
 
     private final byte[] bytes;
     private final ConstantPool pool;

@@ -202,6 +202,10 @@ final class ConstantPool {
         return add(METHOD_REF, addClass(method.owner()), addNameAndType(method));
     }
 
+    int addInterfaceMethod(Member method) {
+        return add(INTERFACE_METHOD_REF, addClass(method.owner()), addNameAndType(method));
+    }
+
     /** Writes the class file up to the end of the pool. */
     void writeTo(ByteWriter output) {
         byte[] original = new ByteReader(bytes, 0).bytes(end);
