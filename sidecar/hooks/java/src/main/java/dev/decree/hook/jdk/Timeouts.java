@@ -33,7 +33,7 @@ public final class Timeouts {
         COUNTED,
         /** A wait within another one, or outside a command of generator 5. */
         IGNORED,
-        /** A method of {@code DelayQueue}. Its waits are for an element's due time, so even short ones count at once. */
+        /** A method of {@code DelayQueue}. It waits for an element's due time, so even short waits count at once. */
         DELAY_QUEUE
     }
 
