@@ -8,14 +8,21 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.decree.trials.support.Jvm;
+import dev.decree.trials.support.Replica;
 import dev.decree.trials.support.Scenario;
+import dev.decree.trials.support.ScenarioServer;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.List;
 import java.util.StringJoiner;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.sqlite.Function;
@@ -112,6 +119,21 @@ class SqliteTest {
             return "";
         });
         assertEquals("4", first().command(() -> select("SELECT random()")));
+    }
+
+    @Test
+    void replicasExtractTheNativeLibraryUnderDifferentNames() throws Exception {
+        assertNotEquals(filesOfFirstCommand(), filesOfFirstCommand());
+    }
+
+    private static List<Path> filesOfFirstCommand() throws Exception {
+        Path directory = Jvm.newDirectory();
+        try (Replica replica = Replica.of(ScenarioServer.class, "-Dorg.sqlite.tmpdir=" + directory)) {
+            replica.commandOfGenerator(4, SqliteTest::open);
+            try (Stream<Path> files = Files.list(directory)) {
+                return files.map(Path::getFileName).sorted().toList();
+            }
+        }
     }
 
     private static String open() throws SQLException {

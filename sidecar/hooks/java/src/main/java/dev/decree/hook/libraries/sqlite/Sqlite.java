@@ -32,9 +32,11 @@ public final class Sqlite {
 
     private Sqlite() {}
 
-    /** The driver calls {@code getDatabase} before it prepares or executes a statement. */
     public static List<Rule> rules() {
         return List.of(
+                // It extracts the native library under a random name. Replicas on one machine must not share that file.
+                optionalRule("org/sqlite/SQLiteJDBCLoader", "initialize()", Scopes.SUSPENDED),
+                // The driver calls this before it prepares or executes a statement.
                 optionalRule("org/sqlite/SQLiteConnection", "getDatabase()", before(call(Sqlite.class, "use", THIS))),
                 optionalRule(
                         "org/sqlite/Function",
