@@ -139,6 +139,11 @@ impl Parts {
         &self.cache
     }
 
+    /// The variable that keeps mypy's cache for `project` across runs. Without it, most of the time goes to the libraries.
+    pub fn mypy_cache(&self, project: &str) -> [(&'static str, PathBuf); 1] {
+        [("MYPY_CACHE_DIR", self.cache.join("mypy").join(project))]
+    }
+
     /// The Open Policy Agent's binary: the application that the demo replicates unmodified.
     pub fn opa_binary(&self) -> PathBuf {
         self.opa.join("opa")

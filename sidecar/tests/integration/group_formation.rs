@@ -55,6 +55,8 @@ impl Formation {
     fn archiving(server: &S3Server, configure: impl FnOnce(&member::Member)) -> Self {
         let mut group = Self::new(1);
         group.members.kill();
+        // An only voter is never removed, so its shutdown takes nearly the whole grace period.
+        group.members.all[0].environment.push((decree_wire::pod::env::GRACE, "10".into()));
         server.configure(&group.members.all[0]);
         configure(&group.members.all[0]);
         group.members.start();

@@ -29,9 +29,12 @@ fn run(command: &mut Command) -> Result<()> {
 
 fn python(commands: &[&[&str]]) -> Result<()> {
     let hook = copy("python")?;
-    let python = Parts::locate()?.ensure_python_hook_tools(&Progress::new())?;
+    let parts = Parts::locate()?;
+    let python = parts.ensure_python_hook_tools(&Progress::new())?;
     commands.iter().try_for_each(|arguments| {
-        run(Command::new("timeout").arg("600").arg(&python).arg("-m").args(*arguments).current_dir(&hook))
+        let mut command = Command::new("timeout");
+        command.arg("600").arg(&python).arg("-m").args(*arguments);
+        run(command.envs(parts.mypy_cache("hook")).current_dir(&hook))
     })
 }
 

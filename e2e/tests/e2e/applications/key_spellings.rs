@@ -74,9 +74,8 @@ fn the_generator_of_the_table_passes_the_linter_and_the_type_checker() -> Result
     let parts = Parts::locate()?;
     parts.ensure_python_tools(&Progress::new())?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crds/wire/src/key/characters.py");
-    let caches = tempfile::tempdir()?;
     run(Process::new(parts.python_tools.join("bin/ruff")).args(["check", "--no-cache"]).arg(&script))?;
     let mut mypy = Process::new("python3");
     mypy.args(["-m", "mypy", "--strict"]).arg(&script).env("PYTHONPATH", &parts.python_tools);
-    run(mypy.current_dir(caches.path())).map(drop)
+    run(mypy.envs(parts.mypy_cache("key-spellings"))).map(drop)
 }

@@ -77,6 +77,7 @@ fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
     let source = save(directory.path(), HEADING, "python")?;
     let mut ruff = Command::new(tools.join("bin/ruff"));
     let mut mypy = Command::new("python3");
+    mypy.envs(Parts::locate()?.mypy_cache("model-server"));
     for check in [ruff.arg("check"), mypy.args(["-m", "mypy", "--strict"]).env("PYTHONPATH", &tools)] {
         let output = check.arg(&source).current_dir(directory.path()).output()?;
         ensure!(

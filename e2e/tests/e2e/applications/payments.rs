@@ -135,7 +135,7 @@ fn the_example_passes_the_linters_and_the_type_checker() -> Result<()> {
     for check in [
         Command::new(&ruff).arg("check"),
         Command::new(&ruff).args(["format", "--check"]),
-        python(&[&parts.python_tools, &packages])?.args(["-m", "mypy"]),
+        python(&[&parts.python_tools, &packages])?.args(["-m", "mypy"]).envs(parts.mypy_cache("payments")),
         Command::new(&opa).args(["check", "--strict", "policy.rego"]),
         Command::new(&opa).args(["fmt", "--fail", "policy.rego"]),
     ] {

@@ -120,11 +120,13 @@ fn each_request_makes_one_call_and_a_rebuild_or_restart_makes_none() -> Result<(
 #[ignore = "needs ruff, mypy and the openai package: cargo verify"]
 fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let python = Parts::locate()?.ensure_python_hook_tools(&Progress::new())?;
+    let parts = Parts::locate()?;
+    let python = parts.ensure_python_hook_tools(&Progress::new())?;
     std::fs::write(directory.path().join("app.py"), guides::block(GUIDE, "python")?)?;
     for check in [["ruff", "check"], ["mypy", "--strict"]] {
-        let output =
-            Command::new(&python).arg("-m").args(check).arg("app.py").current_dir(&directory).output()?;
+        let mut command = Command::new(&python);
+        command.arg("-m").args(check).arg("app.py").envs(parts.mypy_cache("recorded-calls"));
+        let output = command.current_dir(&directory).output()?;
         ensure!(
             output.status.success(),
             "{}",

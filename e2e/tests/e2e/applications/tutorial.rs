@@ -90,5 +90,5 @@ fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
     parts.ensure_python_tools(&Progress::new())?;
     let terminal = Terminal::new(&parts.python_tools.join("bin"), &format!("cd {}", tutorial::EXAMPLE))?;
     let mut checks = terminal.command(Command::new("sh"), "ruff check\nruff format --check\npython3 -m mypy");
-    run(checks.env("PYTHONPATH", &parts.python_tools)).map(drop)
+    run(checks.env("PYTHONPATH", &parts.python_tools).envs(parts.mypy_cache("tutorial"))).map(drop)
 }
