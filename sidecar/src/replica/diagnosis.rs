@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use decree_wire::ancestor::Ancestor;
+use decree_wire::attributes::name;
 use decree_wire::command::Command;
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{CallsFor, Rebuild, Trouble, reason};
@@ -20,6 +21,7 @@ use crate::{log, snapshot};
 
 /// The reason reported while the application's state is unknown.
 pub(super) const APPLICATION_STATE_UNKNOWN: &str = "ApplicationStateUnknown";
+const NOT_PROCESSING: &str = "ApplicationNotProcessing";
 
 fn trouble(reason: &str, message: String) -> Trouble {
     Trouble { reason: reason.to_owned(), message }
@@ -444,7 +446,23 @@ pub(super) fn unhealthy(unhealthy: &HealthError) -> Trouble {
 pub(super) fn not_processed(position: Position, why: &str) -> Trouble {
     let message =
         format!("The application did not process position {position} ({why}). The sidecar is retrying.");
-    trouble("ApplicationNotProcessing", message)
+    trouble(NOT_PROCESSING, message)
+}
+
+/// The application has responded with 429. Overload looks the same, so the sidecar never makes that status final.
+pub(super) fn rate_limited(position: Position, command: &Command) -> Trouble {
+    let remedy = if command.extensions.contains_key(name::ENTROPY) {
+        "The hook's clock stands still during retries, so a rate limit's window never ends. If the limiter counts only \
+         commands, add 429 to the rule's finalStatuses. Otherwise move it in front of Decree."
+    } else {
+        "If that is a rate limit, move it in front of Decree, because it would refuse other commands in a replay."
+    };
+    let message = format!(
+        "The application responded to position {position} ({}) with status 429. The sidecar is retrying, and later \
+         commands wait. {remedy}",
+        describe(command)
+    );
+    trouble(NOT_PROCESSING, message)
 }
 
 /// The application has kept rejecting a command with retryable errors for longer than `after`.
@@ -502,6 +520,14 @@ mod tests {
             let misleading = ["clock", "time", "app.deterministic", "digest"];
             assert!(!misleading.iter().any(|word| message.contains(word)), "{message}");
         }
+    }
+
+    #[test]
+    fn a_429_is_to_be_made_final_only_under_a_hook() {
+        let mut command = Command::default();
+        assert!(!rate_limited(Position(9), &command).message.contains("finalStatuses"));
+        command.extensions.insert(name::ENTROPY.into(), "5:ab".into());
+        assert!(rate_limited(Position(9), &command).message.contains("add 429 to the rule's finalStatuses"));
     }
 
     #[test]

@@ -160,10 +160,12 @@ impl Lane {
         let position = delivery.place.position;
         let why = describe_result(response);
         let overdue_after = self.app.overdue_after();
-        let trouble = if since.elapsed() < overdue_after {
-            diagnosis::not_processed(position, &why)
-        } else {
+        let trouble = if since.elapsed() >= overdue_after {
             diagnosis::overdue_rejected(position, delivery.command, &why, overdue_after)
+        } else if matches!(response, Ok(Outcome { status: 429, .. })) {
+            diagnosis::rate_limited(position, delivery.command)
+        } else {
+            diagnosis::not_processed(position, &why)
         };
         // A 401, or a 503 that does not count, says nothing about this command.
         let is_refusal = counted || matches!(response, Ok(Outcome { status: 408 | 429, .. }));
