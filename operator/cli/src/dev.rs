@@ -43,6 +43,7 @@ pub(crate) mod options;
 mod overrides;
 mod ports;
 mod process;
+mod process_checks;
 mod program;
 mod progress;
 mod relay;
@@ -65,6 +66,7 @@ use handover::Rollouts;
 use import::Export;
 pub(crate) use options::Options;
 use ports::Ports;
+use process_checks::ProcessChecks;
 use spec::LocalSpec;
 use state::StateDir;
 use supervisor::Supervisor;
@@ -85,6 +87,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let mut ports = Ports::default();
     let mut state =
         StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
+    process_checks::ensure_resumable(&state, &options.allow_shared)?;
     spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
     if let Some(generator) = state.saved.generator {
@@ -158,6 +161,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let fronts =
         classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options, hands_over));
     let reports = classes.iter().map(|class| subscriptions::report(class, &spec.engine));
+    let checks = ProcessChecks::new(&classes, &upstreams, &state, &options.allow_shared);
     let start = async {
         if let Some(export) = &export
             && state.is_importing()
@@ -167,7 +171,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             export.upload(agent.api, &agent.config_dir()).await?;
             state.finish_import()?;
         }
-        monitor::run(&classes, &upstreams, &state, configuration.settings()).await;
+        monitor::run(&classes, &upstreams, &state, configuration.settings(), &checks).await;
         anyhow::Ok(())
     };
     let serve_until_signal = async {
@@ -177,10 +181,12 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             () = reload => {}
             _ = join_all(fronts) => {}
             _ = join_all(reports) => {}
+            () = checks.run() => {}
             () = resync::run(&options.state_dir, &classes, &spec.engine.spec, &configuration) => {}
         }
         monitor::wait_for_history(&agents).await;
         subscriptions::drain(&classes, &spec.engine).await;
+        checks.finish().await;
         let checked = if options.check_replay {
             check_replay(&classes, &configuration, start_timeout, signaled_with(!hands_over)?).await
         } else {

@@ -1,10 +1,10 @@
 //! The directories, addresses and current processes of one local agent.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use tokio::sync::Notify;
 
@@ -60,6 +60,9 @@ pub(super) struct Agent {
     /// A new sidecar starts from a snapshot before this position, or from the log's start.
     #[serde(skip)]
     pub(super) restore_before: Cell<Option<u64>>,
+    /// Why the application must not be started again, which would replay the log.
+    #[serde(skip)]
+    pub(super) replay_refusal: OnceCell<String>,
     #[serde(skip)]
     root: PathBuf,
     #[serde(skip)]
@@ -94,6 +97,7 @@ impl Agent {
                 replace: Notify::new(),
                 reorders: Cell::new(false),
                 restore_before: Cell::default(),
+                replay_refusal: OnceCell::new(),
                 socket_dir: sockets.join(&name),
                 root: state.agent_dir(&name),
                 class: class.to_owned(),
@@ -112,6 +116,13 @@ impl Agent {
         self.duty.set(duty);
         self.failure.take();
         self.revision.replace(Some(if self.is_spare() { NO_REVISION.into() } else { revision.to_string() }));
+    }
+
+    pub(super) fn ensure_may_replay(&self) -> Result<()> {
+        match self.replay_refusal.get() {
+            Some(why) => bail!("the log is not replayed, because {why}"),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn is_spare(&self) -> bool {

@@ -26,6 +26,7 @@ pub(super) mod sample;
 mod state;
 pub(super) mod swap;
 
+pub(super) use cause::REPLAY_CAUSES;
 use cause::Trial;
 use report::Reports;
 

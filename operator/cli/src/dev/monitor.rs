@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::agent::{Agent, Duty};
 use super::class::{Class, Statuses};
 use super::console::announce;
+use super::process_checks::ProcessChecks;
 use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
-use super::{credentials, filtered, hook, keyless, runtime, settings};
+use super::{compare, credentials, filtered, hook, keyless, runtime, settings};
 use crate::client::sidecar::Connection;
 use crate::client::sidecar::status::Status;
 
@@ -44,6 +45,7 @@ pub(super) async fn run(
     upstreams: &[LocalUpstream],
     state: &StateDir,
     settings: Option<&Settings>,
+    checks: &ProcessChecks<'_>,
 ) {
     let agents: Vec<_> = classes.iter().flat_map(|class| class.agents).collect();
     let mut connections: Vec<Option<Connection>> = agents.iter().map(|_| None).collect();
@@ -98,6 +100,7 @@ pub(super) async fn run(
         }
         if !has_started && are_ready(agents.iter().copied(), &statuses) {
             has_started = true;
+            checks.start().await;
             announce_addresses(classes, upstreams);
         }
         let mut statuses = statuses.into_iter();
@@ -308,6 +311,10 @@ impl Reporter {
                         "{name} has halted: {}: {}",
                         trouble.reason,
                         explain_mismatch(&trouble.message, status)
+                    ));
+                    announce(&format!(
+                        "If the code is unchanged, a replay differs by itself. {}",
+                        compare::REPLAY_CAUSES
                     ));
                 }
                 (_, reason::AWAITING_HANDOVER) if is_first_start(status) => {

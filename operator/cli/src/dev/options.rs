@@ -69,6 +69,9 @@ pub(crate) struct Options {
     /// At Ctrl-C, rebuild one copy by a replay, with other timing and from a snapshot, and fail if it differs
     #[arg(long)]
     pub(super) check_replay: bool,
+    /// Let the copies write to this file or directory together, because it holds no state. Repeat it for several
+    #[arg(long, value_name = "PATH")]
+    pub(super) allow_shared: Vec<PathBuf>,
     /// Start one copy of a program as this upstream. It must listen on {port}. Repeat it for several
     #[arg(long, value_name = "NAME=COMMAND")]
     pub(super) run_upstream: Vec<Named<Program>>,

@@ -5,6 +5,7 @@
 //!   progress.json    how far each agent got, which decides on --skip
 //!   revision.json    the number of the last revision that was started
 //!   resync.json      a request of `decree resync` that the run has not taken yet
+//!   shared.json      the data files that the copies have shared, which forbid a replay
 //!   spec.json        the part of the engine's spec that an export carries
 //!   agents.json      the running agents' addresses and process IDs
 //!   upstreams.json   the same for the programs of --run-upstream
@@ -43,6 +44,8 @@ const PROGRESS: &str = "progress.json";
 const PROGRESS_FORMAT: u32 = 4;
 const REVISION: &str = "revision.json";
 const REVISION_FORMAT: u32 = 1;
+const SHARED: &str = "shared.json";
+const SHARED_FORMAT: u32 = 1;
 const SPEC: &str = "spec.json";
 const AGENTS: &str = "agents.json";
 const UPSTREAMS: &str = "upstreams.json";
@@ -68,6 +71,14 @@ struct SavedProgress {
 struct SavedRevision {
     format: u32,
     last: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedShared {
+    format: u32,
+    /// The [`Saved::id`] of the log that it describes.
+    id: String,
+    files: BTreeSet<PathBuf>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -213,6 +224,27 @@ impl StateDir {
             anyhow::Ok(saved.last)
         };
         next().with_context(|| format!("cannot update {}", self.root.join(REVISION).display()))
+    }
+
+    /// The data files that copies have shared in any run on this log.
+    pub(super) fn shared_files(&self) -> Result<BTreeSet<PathBuf>> {
+        let path = self.root.join(SHARED);
+        let read = || {
+            let saved: SavedShared = match fs::read(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
+                bytes => serde_json::from_slice(&bytes?)?,
+            };
+            ensure!(saved.format == SHARED_FORMAT, "another version of decree wrote it");
+            Ok(if saved.id == self.saved.id { saved.files } else { BTreeSet::new() })
+        };
+        read().with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    pub(super) fn add_shared_file(&self, file: &Path) -> Result<()> {
+        let mut files = self.shared_files()?;
+        files.insert(file.to_owned());
+        let saved = SavedShared { format: SHARED_FORMAT, id: self.saved.id.clone(), files };
+        write(&self.root, SHARED, &saved).with_context(|| format!("cannot write {SHARED}"))
     }
 
     pub(super) fn agent_dir(&self, name: &str) -> PathBuf {
@@ -436,6 +468,8 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
     }
     // If it stays, the new log only continues the numbering.
     let _ = fs::remove_file(root.join(REVISION));
+    // If it stays, it names another log.
+    let _ = fs::remove_file(root.join(SHARED));
     Ok(None)
 }
 
@@ -443,6 +477,11 @@ fn read_progress(root: &Path, saved: &Saved) -> Option<Progress> {
     let SavedProgress { format, id, progress } =
         serde_json::from_slice(&fs::read(root.join(PROGRESS)).ok()?).ok()?;
     ((1..=PROGRESS_FORMAT).contains(&format) && id == saved.id).then_some(progress)
+}
+
+/// Whether any run keeps its state in `directory`.
+pub(super) fn is_state_dir(directory: &Path) -> bool {
+    directory.join(SAVED).exists()
 }
 
 /// Deletes a directory if it exists.

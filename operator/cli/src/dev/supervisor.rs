@@ -130,6 +130,7 @@ impl<'a> Supervisor<'a> {
             wait.stop(Duration::ZERO).await;
         }
         while !pod.is_cancelled() {
+            self.agent.ensure_may_replay()?;
             let started = Instant::now();
             let mut command = self.application_command();
             command.envs(variables.iter().cloned());

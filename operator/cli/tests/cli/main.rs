@@ -12,6 +12,7 @@ mod dev_classes;
 mod dev_divergence;
 mod dev_errors;
 mod dev_handover;
+mod dev_processes;
 mod dev_replay;
 mod dev_resync;
 mod dev_skip;

@@ -9,6 +9,10 @@ pub(super) const STABLE_GENERATOR: u32 = 4;
 
 const RACE: &str = "a race: parallel work within one command finishes in any order";
 const UNCOVERED: &str = "The hook does not cover native code, background jobs or values from start-up.";
+/// Why a replay can differ from copies that agreed live.
+pub(in crate::dev) const REPLAY_CAUSES: &str = "It runs later and faster, and has no reads. Look for use of the real \
+    clock, for state that a read created, and for a background timer that changes the state. Replace such a timer with \
+    one of the engine's schedules.";
 
 /// What the last copy did before the comparison. Each trial follows only if the earlier ones found no difference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub(super) struct Evidence {
     /// Set if the hook is on.
     pub(super) generator: Option<u32>,
     pub(super) has_keys: bool,
+    /// Snapshots have only the files in `{dir}`.
+    pub(super) has_volume: bool,
     pub(super) records_calls: bool,
     /// The upstreams whose calls are not recorded.
     pub(super) unrecorded: Vec<String>,
@@ -44,7 +50,8 @@ impl Evidence {
             (Trial::Restored(position), _) => self.after_restore(position, pattern),
             (_, Pattern::ServerError) => self.about_server_errors(),
             (_, Pattern::Reordered) => format!(
-                "The copies have the same values in another order. That suggests {RACE}. {}",
+                "The copies have the same values in another order. That suggests {RACE}. {} A hash table whose order \
+                 differs between processes has the same effect.",
                 self.about_order()
             ),
             (_, Pattern::Times) if has_hook => format!(
@@ -62,8 +69,13 @@ impl Evidence {
             ),
             _ if !has_hook => return None,
             (_, Pattern::Generated) => self.about_generated_values(),
-            _ => format!(
-                "The application is not deterministic, although the hook is on. Look for {RACE}. {UNCOVERED} {}",
+            (Trial::Replay, _) => format!(
+                "The copies agreed live, but a replay differs, although the hook is on. {REPLAY_CAUSES}"
+            ),
+            (Trial::Live, _) => format!(
+                "The application is not deterministic, although the hook is on. The cause is unknown. Common ones are \
+                 state that a read created in one copy, such as a session, and a background timer, which one of the \
+                 engine's schedules can replace. {UNCOVERED} {}",
                 self.about_calls()
             ),
         })
@@ -91,8 +103,13 @@ impl Evidence {
         let fact = format!(
             "A replay was equal, but a copy that restored the snapshot at position {position} is not."
         );
-        let missing = "Save and load everything that commands depend on, including counters and seeded generators. \
-                       Then run again with --reset, because the stored snapshots lack it.";
+        let remedy = if self.has_volume {
+            "It has only the files in {dir}, and nothing from memory, such as sessions, counters or buffered writes. \
+             Store those in files."
+        } else {
+            "Save and load everything that commands depend on, including counters and seeded generators."
+        };
+        let missing = format!("{remedy} Then run again with --reset, because the stored snapshots lack it.");
         // A shifted value that goes into a recorded call shows only as that call's failure.
         let may_be_shifted = matches!(pattern, Pattern::Generated | Pattern::ServerError | Pattern::Unknown);
         if self.generator.is_some() && may_be_shifted {
@@ -128,17 +145,24 @@ impl Evidence {
         )
     }
 
-    /// Lists what moves or reorders a command's values between copies that have applied the same commands.
+    /// Lists what changes a command's values between copies that have applied the same commands.
     fn about_shifts(&self) -> String {
         // Without keys, all such copies do their one-time work in the same command.
         if self.has_keys {
-            let remedy = self.remedy("removes most of both", "Do such work at start-up.");
             format!(
-                "Look for {RACE}. Also look for one-time work, such as filling a cache, which each copy may do in \
-                 another command even if the key is right. {remedy}"
+                "The cause is unknown. Look for one-time work, such as filling a cache, which each copy may do in \
+                 another command even if the key is right. {}",
+                self.about_one_time_work()
             )
         } else {
-            format!("Look for {RACE}. {}", self.about_order())
+            format!(
+                "The cause is unknown. Look for a value that a read or start-up created, such as a session or a secret \
+                 key. {}",
+                self.remedy(
+                    "keeps most values equal if copies draw them in another order",
+                    "Create such values in commands, or put them in the configuration."
+                )
+            )
         }
     }
 
@@ -185,6 +209,7 @@ mod tests {
             trial,
             generator: Some(generator),
             has_keys: true,
+            has_volume: false,
             records_calls: true,
             unrecorded: Vec::new(),
         }
@@ -206,6 +231,34 @@ mod tests {
                 assert!(advice.contains(cause), "{advice}");
                 assert_eq!(advice.contains("generator to 5"), generator < 4, "{advice}");
             }
+        }
+    }
+
+    #[test]
+    fn a_race_is_named_only_for_reordered_values_or_after_pauses() {
+        for trial in TRIALS {
+            for (pattern, has_keys) in
+                PATTERNS.into_iter().flat_map(|pattern| [(pattern, false), (pattern, true)])
+            {
+                let advice = Evidence { has_keys, ..hooked(trial, 5) }.explain(pattern).unwrap();
+                let has_evidence = pattern == Pattern::Reordered || trial == Trial::Paused;
+                assert!(has_evidence || !advice.contains("race"), "{advice}");
+            }
+        }
+    }
+
+    #[test]
+    fn timers_reads_and_memory_that_a_volume_lacks_are_named() {
+        for trial in [Trial::Live, Trial::Replay] {
+            let advice = hooked(trial, 5).explain(Pattern::Other).unwrap();
+            assert!(
+                ["a read created", "timer", "schedules"].iter().all(|cause| advice.contains(cause)),
+                "{advice}"
+            );
+        }
+        for has_volume in [false, true] {
+            let evidence = Evidence { has_volume, ..hooked(Trial::Restored(7), 5) };
+            assert_eq!(evidence.explain(Pattern::Other).unwrap().contains("nothing from memory"), has_volume);
         }
     }
 

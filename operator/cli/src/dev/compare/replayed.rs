@@ -48,6 +48,7 @@ pub(in crate::dev) async fn check(
     let Class { launch, agents, .. } = class;
     let (fresh, ready_at) =
         agents.last().zip(class.ready_at.get()).context("the agents never became ready")?;
+    fresh.ensure_may_replay()?;
     ensure!(
         launch.settings.has_digest() || launch.has_state_check,
         "with digest None, there is nothing to compare. Pass --state-check PATH."
@@ -85,7 +86,12 @@ pub(in crate::dev) async fn check(
         "replay check passed: {name} is equal to the live copies after {snapshot}{count} new {noun}"
     ));
     if !launch.has_state_check {
-        announce("Only responses were compared. To compare the state too, pass --state-check PATH.");
+        let has_files = fresh.files_dir().read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        let files = if has_files { " or its files in {dir}" } else { "" };
+        announce(&format!(
+            "Only responses were compared, not the application's memory{files}. To compare the state too, pass \
+             --state-check PATH."
+        ));
     }
     Ok(())
 }

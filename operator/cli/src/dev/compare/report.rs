@@ -89,6 +89,7 @@ impl Reports {
             trial,
             generator,
             has_keys: launch.has_keys(),
+            has_volume: launch.has_volume,
             records_calls: launch.upstreams.values().any(|is_recorded| *is_recorded),
             unrecorded: unrecorded.map(|(name, _)| name.clone()).collect(),
         };

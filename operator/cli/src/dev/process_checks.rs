@@ -1,0 +1,152 @@
+//! Finds faults that no response shows, from the files and sockets that the copies' processes have open.
+//!
+//! Copies that share their state always agree, and so do copies that have all lost it.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Result, bail};
+use tokio::time::sleep;
+
+use super::class::Class;
+use super::console::announce;
+use super::state::StateDir;
+use super::upstream::LocalUpstream;
+
+mod databases;
+mod open_files;
+mod shared_files;
+mod workers;
+
+use open_files::{OpenFiles, Target};
+use shared_files::SharedFiles;
+use workers::Workers;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Only one in this many inspections searches the project and lists the machine's connections, which takes longer.
+const THOROUGH_EVERY: u32 = 5;
+const MAX_REPORTED_FILES: usize = 5;
+
+pub(super) struct ProcessChecks<'a> {
+    classes: &'a [Class<'a>],
+    upstreams: &'a [LocalUpstream],
+    state: &'a StateDir,
+    allowed: &'a [PathBuf],
+    started: OnceCell<SystemTime>,
+    workers: RefCell<Workers>,
+    reported_files: RefCell<BTreeSet<PathBuf>>,
+    has_reported_database: Cell<bool>,
+}
+
+/// Fails if the copies of an earlier run shared a file, to which this run would apply the log again.
+pub(super) fn ensure_resumable(state: &StateDir, allowed: &[PathBuf]) -> Result<()> {
+    match state.shared_files()?.iter().find(|file| !shared_files::is_allowed(file, allowed)) {
+        Some(file) => bail!("the log is not replayed, because {}", shared_files::explain(file)),
+        None => Ok(()),
+    }
+}
+
+impl<'a> ProcessChecks<'a> {
+    /// `allowed` are the files and directories that the copies may share.
+    pub(super) fn new(
+        classes: &'a [Class<'a>],
+        upstreams: &'a [LocalUpstream],
+        state: &'a StateDir,
+        allowed: &'a [PathBuf],
+    ) -> Self {
+        Self {
+            classes,
+            upstreams,
+            state,
+            allowed,
+            started: OnceCell::new(),
+            workers: RefCell::default(),
+            reported_files: RefCell::default(),
+            has_reported_database: Cell::new(false),
+        }
+    }
+
+    /// Records the processes and the time from which changes count. Call this once all agents are ready.
+    pub(super) async fn start(&self) {
+        self.started.get_or_init(SystemTime::now);
+        let copies = self.copies();
+        let opened = tokio::task::spawn_blocking(|| OpenFiles::of_copies(copies)).await;
+        for copy in opened.unwrap_or_default() {
+            self.workers.borrow_mut().record(&copy);
+        }
+    }
+
+    /// Runs until dropped.
+    pub(super) async fn run(&self) {
+        for round in (0..THOROUGH_EVERY).cycle() {
+            sleep(INTERVAL).await;
+            self.inspect(round == 0).await;
+        }
+    }
+
+    /// Inspects the copies once more, so that the last commands count too.
+    pub(super) async fn finish(&self) {
+        self.inspect(true).await;
+    }
+
+    fn copies(&self) -> Vec<Target> {
+        self.classes.iter().flat_map(|class| class.agents).filter_map(Target::of).collect()
+    }
+
+    async fn inspect(&self, is_thorough: bool) {
+        let Some(&since) = self.started.get() else { return };
+        let copies = self.copies();
+        let upstreams: Vec<u32> = self.upstreams.iter().filter_map(|upstream| upstream.pid.get()).collect();
+        let search = SharedFiles {
+            since,
+            project: std::env::current_dir().ok().filter(|_| is_thorough),
+            allowed: self.allowed.to_vec(),
+        };
+        let checks_databases = is_thorough && !self.has_reported_database.get();
+        let read = move || {
+            let opened = OpenFiles::of_copies(copies);
+            let files = search.find(&opened, &open_files::data_files_of(&upstreams));
+            let database = if checks_databases { databases::find_shared(&opened) } else { None };
+            (opened, files, database)
+        };
+        let Ok((opened, files, database)) = tokio::task::spawn_blocking(read).await else { return };
+
+        self.report_files(&files);
+        if let Some(warning) = database {
+            self.has_reported_database.set(true);
+            announce(&warning);
+        }
+        self.report_workers(&opened);
+    }
+
+    fn report_files(&self, files: &[PathBuf]) {
+        let mut reported = self.reported_files.borrow_mut();
+        for file in files {
+            if reported.len() >= MAX_REPORTED_FILES || !reported.insert(file.clone()) {
+                continue;
+            }
+            let why = shared_files::explain(file);
+            announce(&format!("SHARED FILE: {why}"));
+            self.state.add_shared_file(file).unwrap_or_else(|error| announce(&format!("{error:#}")));
+            for agent in self.classes.iter().flat_map(|class| class.agents) {
+                agent.replay_refusal.get_or_init(|| why.clone());
+            }
+        }
+    }
+
+    fn report_workers(&self, opened: &[OpenFiles]) {
+        // With a snapshot volume, the state outlives a worker.
+        for class in self.classes.iter().filter(|class| !class.launch.has_volume) {
+            for (agent, status) in class.agents.iter().zip(class.statuses.borrow().iter()) {
+                let is_ready = status.as_ref().is_some_and(|status| status.ready);
+                if let Some(copy) = opened.iter().find(|copy| copy.target.name == agent.name)
+                    && self.workers.borrow_mut().was_replaced(copy, is_ready)
+                {
+                    announce(&workers::explain(&agent.name));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! What `decree dev` finds in its copies' processes: shared data files and replaced workers.
+
+use std::path::Path;
+
+use crate::session::Session;
+use crate::support::{client, run, start};
+use crate::wait::{wait_no_processes, wait_output};
+
+const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/shop.py");
+const RULE: &str = "--replicate=POST /";
+
+fn order(session: &Session) {
+    assert_eq!(session.write("POST", "/orders", "1", "").unwrap().0, 200);
+    session.settled().unwrap();
+}
+
+fn rows(database: &Path) -> String {
+    let count = "import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).execute('select count(*) from orders').fetchone())";
+    let output = std::process::Command::new("python3").args(["-c", count]).arg(database).output().unwrap();
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn a_shared_database_is_named_and_neither_the_check_nor_the_next_run_replays_into_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let database = directory.path().join("shop.db");
+    let command = ["python3", SHOP, "per-request", "shop.db"];
+    let mut session = start(directory.path(), &[&[RULE, "--check-replay"], &command[..]].concat());
+    order(&session);
+    assert!(!session.interrupt().unwrap());
+    for text in ["SHARED FILE: the copies share", "shop.db, so each command", "{dir}"] {
+        wait_output(&session, text);
+    }
+    let (code, _, error) =
+        run(directory.path(), &[&["dev", "--listen=0", "--state-dir=state", RULE], &command[..]].concat());
+    assert!(code == 1 && error.contains("the log is not replayed") && error.contains("shop.db"), "{error}");
+    assert_eq!(rows(&database), "3");
+
+    let mut session = start(directory.path(), &[&[RULE, "--allow-shared=shop.db"], &command[..]].concat());
+    session.settled().unwrap();
+    assert!(session.interrupt().unwrap());
+    assert_eq!(rows(&database), "6");
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn a_copy_is_not_rebuilt_into_a_shared_database_but_one_in_its_own_directory_passes() {
+    let directory = tempfile::tempdir().unwrap();
+    // Only the copies' open files reveal this name.
+    let session = start(directory.path(), &[RULE, "python3", SHOP, "pooled", "shop.data"]);
+    order(&session);
+    wait_output(&session, "SHARED FILE");
+    session.agents().unwrap()[0].kill().unwrap();
+    wait_no_processes(directory.path());
+    assert_eq!(rows(&directory.path().join("shop.data")), "3");
+
+    let flags = [RULE, "--reset", "--check-replay", "python3", SHOP, "pooled", "{dir}/shop.db"];
+    let mut session = start(directory.path(), &flags);
+    order(&session);
+    assert!(session.interrupt().unwrap());
+    wait_output(&session, "not the application's memory or its files in {dir}");
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn a_worker_that_is_replaced_behind_the_socket_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = start(directory.path(), &[RULE, "python3", SHOP, "prefork"]);
+    let agent = session.agents().unwrap().remove(1);
+    client().get(format!("http://{}/recycle", agent.application)).call().unwrap();
+    wait_output(&session, "agent-1 has lost state that was in memory");
+    assert_eq!(session.output().matches("has lost state").count(), 1);
+}
