@@ -11,6 +11,8 @@ fn the_previous_bucket_is_used_until_the_new_one_has_the_snapshots() {
     relocate(&compacted(), |stores| {
         stores.write_snapshots(2);
         stores.until_purged(0);
+        // The status shows a purge before it is on disk, so a kill could undo it. The log's writes keep their order.
+        stores.write(1);
     });
 }
 
