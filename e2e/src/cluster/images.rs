@@ -87,7 +87,7 @@ impl Image {
 
     /// Adds the Java hook's jar, as the sidecar's `containerfile` does.
     pub(crate) fn with_java_hook(self, containerfile: &Path, sidecar: &Path) -> Result<Self> {
-        let step = format!("RUN target/dist/decree-sidecar java-hook /root-of-image/{JAVA_JAR}\n");
+        let step = format!("RUN /built/decree-sidecar java-hook /root-of-image/{JAVA_JAR}\n");
         ensure!(fs::read_to_string(containerfile)?.contains(&step), "the build stage has no line {step:?}");
         Ok(self.with_file(JAVA_JAR, java::hook_jar(sidecar)?))
     }

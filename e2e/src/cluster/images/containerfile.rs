@@ -40,7 +40,7 @@ impl Containerfile {
         ensure!(copied, "nothing is copied into the image");
         let entrypoint = entrypoint.context("find ENTRYPOINT")?;
         let program = entrypoint.first().map(|path| path.trim_start_matches('/')).unwrap_or_default();
-        let expected = format!("RUN sh e2e/src/cluster/images/root.sh target/dist/{program} /root-of-image");
+        let expected = format!("RUN sh e2e/src/cluster/images/root.sh /built/{program} /root-of-image");
         ensure!(build.lines().any(|line| line == expected), "the build stage has no line {expected:?}");
         Ok(Self { user: user.context("find USER")?, entrypoint })
     }
@@ -52,7 +52,7 @@ mod tests {
 
     const GOOD: &str = "\
 FROM rust AS build
-RUN sh e2e/src/cluster/images/root.sh target/dist/decree-x /root-of-image
+RUN sh e2e/src/cluster/images/root.sh /built/decree-x /root-of-image
 
 FROM scratch
 # Everything.
