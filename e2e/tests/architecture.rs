@@ -198,6 +198,17 @@ fn the_lock_file_has_no_second_tls_provider() {
     );
 }
 
+#[test]
+fn released_images_inherit_no_override_of_the_release_profile() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let keys = |profile: &str| -> BTreeSet<&str> {
+        let (_, table) = manifest.split_once(&format!("[profile.{profile}.package]\n")).unwrap();
+        table.lines().map_while(|line| Some(line.split_once(" = ")?.0)).collect()
+    };
+    assert!(keys("release").contains("decree-cli.opt-level"));
+    assert_eq!(keys("release"), keys("dist"));
+}
+
 fn cycle(edges: &Edges) -> Option<Vec<String>> {
     fn visit(
         node: &str,
