@@ -452,7 +452,7 @@ pub(super) fn not_processed(position: Position, why: &str) -> Trouble {
 /// The application has responded with 429. Overload looks the same, so the sidecar never makes that status final.
 pub(super) fn rate_limited(position: Position, command: &Command) -> Trouble {
     let remedy = if command.extensions.contains_key(name::ENTROPY) {
-        "The hook's clock stands still during retries, so a rate limit's window never ends. If the limiter counts only \
+        "The hook's clock is frozen during retries, so a rate limit's window never ends. If the limiter counts only \
          commands, add 429 to the rule's finalStatuses. Otherwise move it in front of Decree."
     } else {
         "If that is a rate limit, move it in front of Decree, because it would refuse other commands in a replay."
