@@ -83,14 +83,21 @@ fn start_probe(namespace: &Namespace) -> Result<Client> {
     namespace.apply(&probe.to_string())?;
     let pods = namespace.wait_ready_pods("app=probe", 1, TIMEOUT)?;
     let address = pods[0]["status"]["podIP"].as_str().context("find the probe's address")?;
-    Ok(Client::new(format!("http://{address}:{OPA_PORT}")))
+    let probe = Client::new(format!("http://{address}:{OPA_PORT}"));
+    // OPA allows `http.send` in policies, but not in ad hoc queries.
+    let body = "package probe\n\nresponse := http.send(input)\n".to_owned();
+    probe
+        .send(&Request { method: "PUT", path: "/v1/policies/probe".into(), body, ..Request::default() })?
+        .json()?;
+    Ok(probe)
 }
 
 /// The response that the probe gets. Its `status_code` is 0 if there is none.
 fn get_from(probe: &Client, agent: &Agent, port: u16) -> Result<Value> {
     let url = format!("http://{}:{port}/health", agent.address);
     let call = json!({"method": "GET", "url": url, "timeout": "3s", "raise_error": false});
-    let body = json!({"query": format!("response := http.send({call})")}).to_string();
-    let request = Request { method: "POST", path: "/v1/query".into(), body, ..Request::default() };
-    Ok(probe.send(&request)?.json()?["result"][0]["response"].take())
+    let body = json!({"input": call}).to_string();
+    let request =
+        Request { method: "POST", path: "/v1/data/probe/response".into(), body, ..Request::default() };
+    Ok(probe.send(&request)?.json()?["result"].take())
 }
