@@ -7,8 +7,10 @@ pub(crate) mod https;
 pub(crate) mod memtable;
 pub(crate) mod multipart;
 pub(crate) mod observed_stream;
+pub(crate) mod pacer;
 pub(crate) mod readable;
 pub(crate) mod sha256;
+pub(crate) mod shared_request;
 pub(crate) mod space;
 pub(crate) mod task;
 

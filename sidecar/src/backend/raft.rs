@@ -199,7 +199,7 @@ impl RaftLog {
                 () = leadership_transfer::on_disk_full(&task_node) => {}
             }
         }));
-        let handler = RpcHandler::new(node.clone(), sequencer.clone());
+        let handler = RpcHandler::new(node.clone(), sequencer.clone()).with_head(head.clone());
         let isolation = IsolationTimer::new(settings.election_timeout);
         Self { settings, node, appends, head, sequencer, handler, isolation, tasks, stop }
     }

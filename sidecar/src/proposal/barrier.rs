@@ -6,7 +6,7 @@
 //!
 //! The position is the end of the log if the backend can confirm it. Otherwise the sidecar appends a barrier
 //! entry and uses its position. A caller that arrives while a barrier is in flight joins the next one,
-//! because the current one may precede writes that the caller must see.
+//! because the current one may precede writes that the caller must see. On Raft, the next one may start meanwhile.
 //!
 //! In a class with keys, callers need different commands to finish. They share only the position, and each waits for the
 //! replica by itself.
@@ -17,11 +17,13 @@
 //! but it cannot commit a record. Raft confirms the end with `ReadIndex` instead.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use decree_wire::control::{Barrier, Control};
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::Position;
+use futures::FutureExt;
 use http::request::Parts;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -30,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use super::error::inactive;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, PrefixGuard, Resolution};
+use crate::util::shared_request;
 
 mod head;
 
@@ -202,12 +205,10 @@ impl Handle {
     }
 }
 
-/// The task that runs barriers, one at a time.
+/// The task that runs barriers.
 #[derive(Debug)]
 pub struct Barriers {
-    agent: String,
-    log: Arc<dyn Log>,
-    replica: replica::Handle,
+    runner: Runner,
     queue: mpsc::Receiver<Waiter>,
 }
 
@@ -217,34 +218,30 @@ impl Barriers {
     pub fn new(agent: String, log: Arc<dyn Log>, replica: replica::Handle) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
         let head = Arc::new(SharedHead::new(Arc::clone(&log)));
-        (Self { agent, log, replica: replica.clone(), queue }, Handle { queue: sender, replica, head })
+        let runner = Runner { agent, log, replica: replica.clone(), appends_entries: AtomicBool::new(false) };
+        (Self { runner, queue }, Handle { queue: sender, replica, head })
     }
 
     /// Runs until `stop` is canceled.
-    pub async fn run(mut self, stop: CancellationToken) {
-        let mut waiters = Vec::new();
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                count = self.queue.recv_many(&mut waiters, QUEUE_CAPACITY) => if count == 0 { return },
-            }
-            waiters.retain(|waiter| !waiter.is_closed());
-            if waiters.is_empty() {
-                continue;
-            }
-            let result = tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                result = timeout(BARRIER_TIMEOUT, self.run_barrier()) => result.unwrap_or(Err(Error::Late)),
-            };
-            for waiter in waiters.drain(..) {
-                // A caller that timed out has dropped its receiver.
-                let _ = waiter.send(result.clone());
-            }
-        }
+    pub async fn run(self, stop: CancellationToken) {
+        let Self { runner, queue } = self;
+        let may_overlap = || !runner.appends_entries.load(Ordering::Relaxed);
+        let barrier =
+            || timeout(BARRIER_TIMEOUT, runner.run_barrier()).map(|ran| ran.unwrap_or(Err(Error::Late)));
+        stop.run_until_cancelled(shared_request::serve(queue, may_overlap, barrier)).await;
     }
+}
 
+#[derive(Debug)]
+struct Runner {
+    agent: String,
+    log: Arc<dyn Log>,
+    replica: replica::Handle,
+    /// Whether this backend needs an entry for each barrier. Barriers then do not overlap, to keep the log short.
+    appends_entries: AtomicBool,
+}
+
+impl Runner {
     async fn run_barrier(&self) -> Result<Ticket, Error> {
         let reached = {
             let progress = self.replica.progress();
@@ -270,6 +267,7 @@ impl Barriers {
                 None => return Ok(Ticket { position: Position(0), is_passed: true }),
             },
             None => {
+                self.appends_entries.store(true, Ordering::Relaxed);
                 let entry = NewEntry::Control(Control::Barrier(Barrier { agent: self.agent.clone() }));
                 let position = self.log.append(&entry).await?;
                 if position < reached {

@@ -6,3 +6,4 @@ mod proxy;
 mod refusals;
 mod renewal;
 mod stored_certificates;
+mod streams;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use super::sequencer::{self, Sequencer};
 use super::transport::rpc::{self, ProposeResult, RpcRequest, RpcResponse};
 use super::types::{Member, MemberId};
 use crate::log::Error;
+use crate::util::pacer::Pacer;
 
 /// Queue capacity, in entries and in KiB.
 const QUEUE_ENTRIES: usize = 4096;
@@ -27,8 +29,8 @@ const QUEUE_KIB: usize = 64 << 10;
 /// Size limits of one batch, in entries and in bytes.
 const BATCH_ENTRIES: usize = 1024;
 const BATCH_BYTES: usize = 1 << 20;
-/// Maximum number of batches in flight.
-const MAX_IN_FLIGHT: usize = 8;
+/// Number of batches in flight from which the [`Pacer`] decides whether another may start.
+const UNPACED_BATCHES: usize = 8;
 /// How long an entry waits for a leader to accept it.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Allowance for the round trip to the leader, on top of the leader's own timeout.
@@ -91,7 +93,8 @@ impl AppendBatcher {
 
     /// Runs until `stop` is canceled. Pending appends then fail with [`Error::Unknown`].
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut batches = JoinSet::new();
+        let mut batches = JoinSet::<Duration>::new();
+        let mut pacer = Pacer::default();
         loop {
             let first = tokio::select! {
                 biased;
@@ -99,14 +102,21 @@ impl AppendBatcher {
                 first = self.queue.recv() => first,
             };
             let Some(first) = first else { return };
-            while batches.len() >= MAX_IN_FLIGHT {
+            loop {
+                while let Some(finished) = batches.try_join_next() {
+                    pacer.finish(finished.unwrap_or_default());
+                }
+                let in_flight = batches.len();
+                if in_flight < UNPACED_BATCHES {
+                    break;
+                }
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    _ = batches.join_next() => {}
+                    Some(finished) = batches.join_next() => pacer.finish(finished.unwrap_or_default()),
+                    () = pacer.ready(in_flight) => break,
                 }
             }
-            while batches.try_join_next().is_some() {}
             let mut bytes = first.record.len();
             let mut waiting = vec![first];
             while waiting.len() < BATCH_ENTRIES
@@ -117,7 +127,8 @@ impl AppendBatcher {
                 waiting.push(next);
             }
             let batch = AppendBatch { node: self.node.clone(), sequencer: self.sequencer.clone(), waiting };
-            batches.spawn(batch.run());
+            let started = pacer.start();
+            batches.spawn(batch.run().map(move |()| started.elapsed()));
         }
     }
 }

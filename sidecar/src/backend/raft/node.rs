@@ -120,13 +120,16 @@ impl RaftNode {
         request: RpcRequest,
         limit: Duration,
     ) -> Result<RpcResponse, rpc::Error> {
-        let envelope = RpcEnvelope {
+        self.ask.ask(member, self.envelope(to, request), limit).await
+    }
+
+    pub(crate) fn envelope(&self, to: MemberId, request: RpcRequest) -> RpcEnvelope {
+        RpcEnvelope {
             incarnation: self.genesis.incarnation.0.clone(),
             from: self.id(),
             to,
             question: request,
-        };
-        self.ask.ask(member, envelope, limit).await
+        }
     }
 
     /// Converts a Raft index to a position.

@@ -6,10 +6,13 @@
 //!                       │                                             │
 //!                       └──────────▶ identity ─ trust ◀───────────────┘ authenticates or rejects
 //! ```
+//!
+//! A call is one request. A stream is a request below `/streams/` whose body and response carry many messages in order.
 
 pub mod caller;
 pub mod certificate_cache;
 pub mod client;
+pub(crate) mod framing;
 pub mod identity;
 pub mod issuance;
 mod link;
@@ -22,6 +25,9 @@ mod verifier;
 
 /// Maximum body size in either direction. Fits the largest record plus its envelope.
 pub const MAX_BODY_BYTES: usize = 24 << 20;
+
+/// The prefix of the paths that carry streams.
+const STREAMS: &str = "/streams/";
 
 /// A peer's address and the pod expected there. The name is verified because pod IPs are reused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,11 +1,11 @@
 //! Finds the end of the committed log with the ReadIndex protocol, in which a quorum confirms the leader.
 //!
-//! Concurrent callers share one request.
+//! Concurrent callers share one request. If the members are far apart, a bounded number of requests overlap.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ReadPolicy;
+use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -14,6 +14,11 @@ use super::node::{Leader, RaftNode};
 use super::transport::rpc::{self, RpcRequest, RpcResponse};
 use super::types::{Member, MemberId};
 use crate::log::Error;
+use crate::util::shared_request;
+
+mod quorum;
+
+use quorum::{QUORUM_TIMEOUT, QuorumCheck, Term};
 
 #[doc(hidden)]
 pub use crate::compat::backend_names::in_read_index::*;
@@ -22,8 +27,6 @@ pub use crate::compat::backend_names::in_read_index::*;
 const MAX_WAITERS: usize = 4096;
 /// Timeout for getting a read index, including finding the leader and waiting for its disk.
 pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for a quorum to confirm leadership.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Waiter = oneshot::Sender<Result<u64, Error>>;
 
@@ -68,24 +71,20 @@ impl ReadIndexBatcher {
     }
 
     /// Runs until `stop` is canceled.
-    pub async fn run(mut self, stop: CancellationToken) {
-        let mut waiters = Vec::new();
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                count = self.queue.recv_many(&mut waiters, MAX_WAITERS) => if count == 0 { return },
-            }
-            let result = tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                result = self.request_head() => result,
-            };
-            for waiter in waiters.drain(..) {
-                // The caller may have stopped waiting.
-                let _ = waiter.send(result.clone());
-            }
-        }
+    pub async fn run(self, stop: CancellationToken) {
+        let reader = HeadReader::new(&self.node);
+        stop.run_until_cancelled(shared_request::serve(self.queue, || true, || reader.request_head())).await;
+    }
+}
+
+struct HeadReader<'n> {
+    node: &'n RaftNode,
+    quorum: QuorumCheck,
+}
+
+impl<'n> HeadReader<'n> {
+    fn new(node: &'n RaftNode) -> Self {
+        Self { node, quorum: QuorumCheck::default() }
     }
 
     async fn request_head(&self) -> Result<u64, Error> {
@@ -97,7 +96,7 @@ impl ReadIndexBatcher {
                 return Err(Error::Unreachable(format!("{why} (retried for {READ_INDEX_TIMEOUT:?})")));
             }
             match self.node.leader() {
-                Leader::Me => match leader_head(&self.node, remaining).await {
+                Leader::Me => match self.leader_head(remaining).await {
                     Some(next) => return Ok(next),
                     None => why = "this member could not confirm its leadership".into(),
                 },
@@ -125,6 +124,34 @@ impl ReadIndexBatcher {
             () = self.node.leader_changed(leader) => Err(rpc::Error::NoAnswer("the leader changed".into())),
         }
     }
+
+    async fn leader_head(&self, limit: Duration) -> Option<u64> {
+        let committed_head = self.committed_head(limit).await?;
+        Some(if self.node.is_published() { *self.node.store.readable().borrow() } else { committed_head })
+    }
+
+    async fn committed_head(&self, limit: Duration) -> Option<u64> {
+        let node = self.node;
+        let deadline = Instant::now() + limit;
+        let next = timeout(QUORUM_TIMEOUT, self.confirmed_index()).await.ok()?? + 1;
+        // A new leader's read index includes its own first entry and entries from earlier terms. Those can still
+        // be lost, and the head must never move backward, so wait until they are committed. The quorum does not
+        // wait for the local disk, which may be a few writes behind.
+        let mut committed = node.store.committed();
+        tokio::select! {
+            biased;
+            waited = timeout_at(deadline, committed.wait_for(|committed| *committed >= next)) => waited.ok()?.ok().map(|_| next),
+            // After a leader change, the awaited entries may never be committed.
+            () = node.leader_changed(node.id()) => None,
+        }
+    }
+
+    async fn confirmed_index(&self) -> Option<u64> {
+        let term = Term::current(self.node).await?;
+        // This only fetches the index. Its lease confirms nothing, because a paused clock would make it stale.
+        let read = self.node.raft.get_read_linearizer(LinearizerOption::new(None, true)).await.ok()?;
+        self.quorum.confirm(self.node, &term).await.then(|| read.read_log_id().index())
+    }
 }
 
 /// Returns the head on the leader, or `None` if a quorum does not confirm its leadership within `limit`.
@@ -132,25 +159,10 @@ impl ReadIndexBatcher {
 /// Under `Published` durability the head excludes unpublished entries, because none of them has been
 /// acknowledged.
 pub async fn leader_head(node: &RaftNode, limit: Duration) -> Option<u64> {
-    let committed_head = committed_head(node, limit).await?;
-    Some(if node.is_published() { *node.store.readable().borrow() } else { committed_head })
+    HeadReader::new(node).leader_head(limit).await
 }
 
 /// Like [`leader_head`], but includes committed entries that are not published yet.
 pub async fn committed_head(node: &RaftNode, limit: Duration) -> Option<u64> {
-    let deadline = Instant::now() + limit;
-    // Never use a lease read: a paused clock would make it stale.
-    let read =
-        timeout(QUORUM_TIMEOUT, node.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?.ok()?;
-    let next = read.read_log_id().index() + 1;
-    // A new leader's read index includes its own first entry and entries from earlier terms. Those can still
-    // be lost, and the head must never move backward, so wait until they are committed. The quorum does not
-    // wait for the local disk, which may be a few writes behind.
-    let mut committed = node.store.committed();
-    tokio::select! {
-        biased;
-        waited = timeout_at(deadline, committed.wait_for(|committed| *committed >= next)) => waited.ok()?.ok().map(|_| next),
-        // After a leader change, the awaited entries may never be committed.
-        () = node.leader_changed(node.id()) => None,
-    }
+    HeadReader::new(node).committed_head(limit).await
 }

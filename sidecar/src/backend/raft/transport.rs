@@ -1,9 +1,11 @@
 //! Raft RPCs between members, carried over the mutual TLS connections of [`peers`](super::peers).
 
 pub mod addresses;
+mod channel;
 pub mod handler;
 pub mod http;
 pub mod network;
 pub mod piggyback;
+mod pipeline;
 pub(crate) mod prefix;
 pub mod rpc;

@@ -53,6 +53,15 @@ impl Listener {
     }
 
     pub(crate) async fn open_at(address: SocketAddr, identity: Arc<Identity>) -> Self {
+        Self::serve(address, identity, Router::new())
+    }
+
+    /// A listener with further routes.
+    pub(crate) fn with_routes(identity: Arc<Identity>, routes: Router) -> Self {
+        Self::serve(([127, 0, 0, 1], free_port()).into(), identity, routes)
+    }
+
+    fn serve(address: SocketAddr, identity: Arc<Identity>, routes: Router) -> Self {
         let socket = listen_async(address.port());
         let address = socket.local_addr().unwrap();
         let (identity, identities) = watch::channel(Some(identity));
@@ -60,7 +69,13 @@ impl Listener {
         let stop = CancellationToken::new();
         let refusals = Refusals::new(metrics.clone());
         let slow_call = Arc::new(SlowCall::default());
-        let task = tokio::spawn(serve(socket, router(slow_call.clone()), identities, refusals, stop.clone()));
+        let task = tokio::spawn(serve(
+            socket,
+            router(slow_call.clone()).merge(routes),
+            identities,
+            refusals,
+            stop.clone(),
+        ));
         Self { address, metrics, identity, slow_call, stop, task }
     }
 

@@ -128,6 +128,29 @@ async fn killing_the_leader_loses_no_acknowledged_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn distant_members_with_and_without_streams_lose_no_acknowledged_entry() {
+    let group = Group::of(3).await;
+    group.network.set_latency(Duration::from_millis(10));
+    group.network.disable_streams(&address(2));
+    let clients: Vec<_> = (0..24).map(|n| Client::start(n, shared(group.at(n % 3)))).collect();
+    for _ in 0..3 {
+        let before = group.network.sent(&address(2)).entries + group.network.sent(&address(1)).entries;
+        eventually("entries are replicated", async || {
+            group.network.sent(&address(2)).entries + group.network.sent(&address(1)).entries > before + 400
+        })
+        .await;
+        let leader = group.leader().await;
+        group.cut_off(leader);
+        progress(&group, group.leader_except(leader).await).await;
+        group.network.heal();
+        progress(&group, leader).await;
+    }
+    assert_consistent(&group, clients).await;
+    assert!((0..2).any(|n| group.network.sent(&address(n)).deepest > 2), "no appends were pipelined");
+    group.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_leader_reports_no_head_and_loses_no_acknowledged_entry() {
     let group = Group::of(3).await;
     let leader = group.leader().await;

@@ -1,4 +1,4 @@
-//! An in-process network with links that can be cut.
+//! An in-process network with links that can be cut or delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,11 +7,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use decree_sidecar::backend::raft::RaftLog;
 use decree_sidecar::backend::raft::transport::rpc::{
-    Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse,
+    Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream,
 };
-use decree_sidecar::backend::raft::types::{Entry, Member};
+use decree_sidecar::backend::raft::types::{Entry, Member, MemberId};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
+use tokio::time::sleep;
+
+// The benchmark includes this file by its path.
+#[path = "network/stream.rs"]
+mod stream;
 
 /// The links between all members.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +24,13 @@ pub(crate) struct Network(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    members: BTreeMap<String, RaftLog>,
+    members: BTreeMap<String, Arc<RaftLog>>,
+    /// Members that accept no streams, like those of older releases.
+    without_streams: BTreeSet<String>,
+    /// Links on which responses are held back, as (from, to) addresses of the responses.
+    held: BTreeSet<(String, String)>,
+    /// The time that a message takes in each direction.
+    latency: Duration,
     /// Cut links, as (from, to) addresses.
     cut: BTreeSet<(String, String)>,
     /// Delay before appended entries are acknowledged, which simulates slow disks.
@@ -35,6 +46,8 @@ pub(crate) struct Sent {
     pub(crate) entries: u64,
     /// Record bytes in the largest batch.
     pub(crate) largest: usize,
+    /// The most requests that one stream has had in flight.
+    pub(crate) deepest: usize,
 }
 
 impl Network {
@@ -46,7 +59,7 @@ impl Network {
     /// Attaches a member to `address`, or detaches it with `None`.
     pub(crate) fn connect(&self, address: &str, log: Option<RaftLog>) {
         match log {
-            Some(log) => _ = self.0.lock().members.insert(address.to_owned(), log),
+            Some(log) => _ = self.0.lock().members.insert(address.to_owned(), Arc::new(log)),
             None => _ = self.0.lock().members.remove(address),
         }
     }
@@ -75,7 +88,49 @@ impl Network {
         let bytes = bytes.sum();
         let mut state = self.0.lock();
         let sent = state.sent.entry(to.to_owned()).or_default();
-        *sent = Sent { entries: sent.entries + count, largest: sent.largest.max(bytes) };
+        sent.entries += count;
+        sent.largest = sent.largest.max(bytes);
+    }
+
+    /// Counts a request, and returns the delay of its response.
+    fn record(&self, to: &str, request: &RpcRequest) -> Duration {
+        let RpcRequest::Append(append) = request else { return self.latency() };
+        self.count(to, &append.entries);
+        let disk = if append.entries.is_empty() { Duration::ZERO } else { self.0.lock().delay };
+        disk + self.latency()
+    }
+
+    /// Delays every message by `latency`.
+    pub(crate) fn set_latency(&self, latency: Duration) {
+        self.0.lock().latency = latency;
+    }
+
+    fn latency(&self) -> Duration {
+        self.0.lock().latency
+    }
+
+    /// Makes the member at `address` accept only separate requests.
+    pub(crate) fn disable_streams(&self, address: &str) {
+        self.0.lock().without_streams.insert(address.to_owned());
+    }
+
+    /// Holds back responses until [`Self::release`]. They then arrive even if the link has been cut meanwhile.
+    pub(crate) fn hold(&self, from: &str, to: &str) {
+        self.0.lock().held.insert((from.to_owned(), to.to_owned()));
+    }
+
+    pub(crate) fn release(&self, from: &str, to: &str) {
+        self.0.lock().held.remove(&(from.to_owned(), to.to_owned()));
+    }
+
+    async fn wait_until_released(&self, from: &str, to: &str) {
+        while self.0.lock().held.contains(&(from.to_owned(), to.to_owned())) {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn member(&self, address: &str) -> Option<Arc<RaftLog>> {
+        self.0.lock().members.get(address).cloned()
     }
 
     /// Restores all cut links.
@@ -88,7 +143,7 @@ impl Network {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Transport {
     network: Network,
     from: String,
@@ -104,31 +159,42 @@ impl RaftTransport for Transport {
         if self.network.is_cut(&self.from, &to.address) {
             return time_out.await;
         }
-        let receiver = self.network.0.lock().members.get(&to.address).cloned();
-        let Some(receiver) = receiver else {
+        let Some(receiver) = self.network.member(&to.address) else {
             return Err(Error::NotSent("no member is at this address".into()));
         };
-        let entries = matches!(&envelope.question, RpcRequest::Append(append) if !append.entries.is_empty());
-        if let RpcRequest::Append(append) = &envelope.question {
-            self.network.count(&to.address, &append.entries);
-        }
-        let delay = if entries { self.network.0.lock().delay } else { Duration::ZERO };
+        let latency = self.network.latency();
+        let delay = self.network.record(&to.address, &envelope.question);
         // The receiver handles the request even if the caller stops waiting.
         let response = tokio::spawn(async move {
+            pause(latency).await;
             let response = receiver.handle_rpc(envelope).await;
-            // Even a zero sleep takes a millisecond.
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
-            }
+            pause(delay).await;
             response
         });
         let response = tokio::time::timeout(limit, response).await;
         if self.network.is_cut(&to.address, &self.from) {
             return time_out.await;
         }
-        match response {
-            Ok(Ok(response)) => response,
-            Ok(Err(_)) | Err(_) => Err(Error::NoAnswer("the request timed out".into())),
+        let released =
+            tokio::time::timeout(limit, self.network.wait_until_released(&to.address, &self.from)).await;
+        match (response, released) {
+            (Ok(Ok(response)), Ok(())) => response,
+            _ => Err(Error::NoAnswer("the request timed out".into())),
         }
+    }
+
+    async fn open_stream(&self, _: MemberId, to: &Member, _: Duration) -> Option<Box<dyn RpcStream>> {
+        if self.network.0.lock().without_streams.contains(&to.address) {
+            return None;
+        }
+        let receiver = self.network.member(&to.address)?;
+        Some(Box::new(stream::Stream::open(self.clone(), to.address.clone(), &receiver)))
+    }
+}
+
+async fn pause(duration: Duration) {
+    // Even a zero sleep takes a millisecond.
+    if !duration.is_zero() {
+        sleep(duration).await;
     }
 }

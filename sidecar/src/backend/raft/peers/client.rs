@@ -6,17 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use h2::RecvStream;
+use h2::client::ResponseFuture;
+use h2::{RecvStream, SendStream};
 use http::header::CONTENT_LENGTH;
 use http::uri::{Authority, Scheme};
-use http::{Request, Response, Uri};
+use http::{Request, Uri};
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::identity::Identities;
-use super::link::{Link, Sender};
+use super::link::{ConnectionId, Link};
 use super::rejection::Refusals;
 use super::{Error, MAX_BODY_BYTES, Target, error_chain};
+
+mod stream;
+
+pub(crate) use stream::PeerStream;
 
 /// Number of cached connections at which idle ones start to be evicted.
 const EVICTION_THRESHOLD: usize = 32;
@@ -24,6 +30,7 @@ const EVICTION_THRESHOLD: usize = 32;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of characters kept from an error response.
 const MAX_ERROR_CHARS: usize = 500;
+const TIMED_OUT: &str = "the request timed out";
 
 /// Client for calling peers. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -55,23 +62,30 @@ impl PeerClient {
         limit: Duration,
     ) -> Result<Bytes, Error> {
         let deadline = Instant::now() + limit;
-        let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
-        let uri = Uri::builder()
-            .scheme(Scheme::HTTPS)
-            .authority(Authority::from_static("peer"))
-            .path_and_query(path);
-        let request = uri
-            .build()
-            .and_then(|uri| Request::post(uri).header(CONTENT_LENGTH, body.len()).body(()))
-            .map_err(|error| not_sent(error.to_string()))?;
         let link = self.link(target);
-        let Ok(Ok(_permit)) = timeout_at(deadline, link.calls.acquire()).await else {
-            return Err(not_sent("too many calls are in flight".into()));
-        };
-        let sender = timeout_at(deadline, link.sender()).await;
-        let sender =
-            sender.unwrap_or_else(|_| Err("timed out waiting for a connection".into())).map_err(not_sent)?;
-        exchange(target, sender, request, body, deadline).await
+        let mut call = Call::start(target, &link, path, Some(body.len()), deadline).await?;
+        if !body.is_empty() {
+            // h2 queues the body. A send failure surfaces as a response error or a timeout.
+            let _ = call.body.send_data(body, true);
+        }
+        let response = receive_head(target, call.response, deadline).await?;
+        let body = timeout_at(deadline, read(response)).await.unwrap_or_else(|_| Err(TIMED_OUT.into()));
+        body.map_err(|why| Error::NoAnswer { target: target.clone(), why })
+    }
+
+    /// Opens a stream, and waits up to `limit` for the peer to accept it.
+    pub(crate) async fn open_stream(
+        &self,
+        target: &Target,
+        path: &str,
+        limit: Duration,
+    ) -> Result<PeerStream, Error> {
+        let deadline = Instant::now() + limit;
+        let link = self.link(target);
+        let Call { body, response, connection, permit } =
+            Call::start(target, &link, path, None, deadline).await?;
+        let responses = receive_head(target, response, deadline).await?;
+        Ok(PeerStream::new(body, responses, link, connection, permit))
     }
 
     fn link(&self, target: &Target) -> Arc<Link> {
@@ -90,38 +104,65 @@ impl PeerClient {
     }
 }
 
-async fn exchange(
-    target: &Target,
-    sender: Sender,
-    head: Request<()>,
-    body: Bytes,
-    deadline: Instant,
-) -> Result<Bytes, Error> {
-    let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
-    let no_response = |why: String| Error::NoAnswer { target: target.clone(), why };
-    let timed_out = |_| no_response("the request timed out".into());
-    let ready = timeout_at(deadline, sender.ready()).await;
-    let ready = ready.map_err(|_| not_sent("timed out waiting for a free HTTP/2 stream".into()))?;
-    let mut sender = ready.map_err(|error| not_sent(error_chain(&error)))?;
-    let sent = sender.send_request(head, body.is_empty());
-    let (response, mut stream) = sent.map_err(|error| not_sent(error_chain(&error)))?;
-    if !body.is_empty() {
-        // h2 queues the body. A send failure surfaces as a response error or a timeout.
-        let _ = stream.send_data(body, true);
-    }
-    let response = timeout_at(deadline, response).await.map_err(timed_out)?;
-    let response = response.map_err(|error| no_response(error_chain(&error)))?;
-    timeout_at(deadline, read_response(target, response)).await.map_err(timed_out)?
+/// A request whose head is queued.
+struct Call {
+    body: SendStream<Bytes>,
+    response: ResponseFuture,
+    connection: ConnectionId,
+    permit: OwnedSemaphorePermit,
 }
 
-async fn read_response(target: &Target, response: Response<RecvStream>) -> Result<Bytes, Error> {
-    let status = response.status();
-    let body = read(response.into_body()).await;
-    if !status.is_success() {
-        let text = String::from_utf8_lossy(&body.unwrap_or_default()).chars().take(MAX_ERROR_CHARS).collect();
-        return Err(Error::Refused { target: target.clone(), status: status.as_u16(), text });
+impl Call {
+    /// `length` is that of the body, or `None` for a stream.
+    async fn start(
+        target: &Target,
+        link: &Link,
+        path: &str,
+        length: Option<usize>,
+        deadline: Instant,
+    ) -> Result<Self, Error> {
+        let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
+        let uri = Uri::builder()
+            .scheme(Scheme::HTTPS)
+            .authority(Authority::from_static("peer"))
+            .path_and_query(path);
+        let head = uri.build().and_then(|uri| Request::post(uri).body(()));
+        let mut head = head.map_err(|error| not_sent(error.to_string()))?;
+        if let Some(length) = length {
+            head.headers_mut().insert(CONTENT_LENGTH, length.into());
+        }
+        let Ok(Ok(permit)) = timeout_at(deadline, link.calls.clone().acquire_owned()).await else {
+            return Err(not_sent("too many calls are in flight".into()));
+        };
+        let sender = timeout_at(deadline, link.sender()).await;
+        let (sender, connection) =
+            sender.unwrap_or_else(|_| Err("timed out waiting for a connection".into())).map_err(not_sent)?;
+        let ready = timeout_at(deadline, sender.ready()).await;
+        let ready = ready.map_err(|_| not_sent("timed out waiting for a free HTTP/2 stream".into()))?;
+        let mut sender = ready.map_err(|error| not_sent(error_chain(&error)))?;
+        let sent = sender.send_request(head, length == Some(0));
+        let (response, body) = sent.map_err(|error| not_sent(error_chain(&error)))?;
+        Ok(Self { body, response, connection, permit })
     }
-    body.map_err(|why| Error::NoAnswer { target: target.clone(), why })
+}
+
+/// Waits for the head of a response, and returns its body if the status is a success.
+async fn receive_head(
+    target: &Target,
+    response: ResponseFuture,
+    deadline: Instant,
+) -> Result<RecvStream, Error> {
+    let no_response = |why: String| Error::NoAnswer { target: target.clone(), why };
+    let timed_out = |_| no_response(TIMED_OUT.into());
+    let response = timeout_at(deadline, response).await.map_err(timed_out)?;
+    let response = response.map_err(|error| no_response(error_chain(&error)))?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response.into_body());
+    }
+    let body = timeout_at(deadline, read(response.into_body())).await.map_err(timed_out)?;
+    let text = String::from_utf8_lossy(&body.unwrap_or_default()).chars().take(MAX_ERROR_CHARS).collect();
+    Err(Error::Refused { target: target.clone(), status: status.as_u16(), text })
 }
 
 async fn read(mut stream: RecvStream) -> Result<Bytes, String> {

@@ -61,6 +61,9 @@ const SERVER_NAME: &str = "peer.decree.invalid";
 /// three wakeups per request and a separate write for the body.
 pub(super) type Sender = SendRequest<Bytes>;
 
+/// Identifies a connection by the task that drives it.
+pub(super) type ConnectionId = tokio::task::Id;
+
 /// A leaf certificate followed by its intermediates.
 type Chain = Vec<CertificateDer<'static>>;
 
@@ -109,13 +112,20 @@ impl Link {
         *self.used.lock()
     }
 
+    /// Whether new calls use `connection`.
+    pub(super) fn is_current(&self, connection: ConnectionId) -> bool {
+        matches!(&*self.state.borrow(), State::Up(_, driver) if driver.id() == connection && !driver.is_finished())
+    }
+
     /// Waits for the connection, or returns why connecting failed.
-    pub(super) async fn sender(&self) -> Result<Sender, String> {
+    pub(super) async fn sender(&self) -> Result<(Sender, ConnectionId), String> {
         *self.used.lock() = Instant::now();
         let mut state = self.state.clone();
         loop {
             match &*state.borrow_and_update() {
-                State::Up(sender, driver) if !driver.is_finished() => return Ok(sender.clone()),
+                State::Up(sender, driver) if !driver.is_finished() => {
+                    return Ok((sender.clone(), driver.id()));
+                }
                 State::Down(why) => return Err(why.clone()),
                 State::Idle => self.wanted.notify_one(),
                 State::Up(..) | State::Dialling => {}

@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse};
+use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse, RpcStream};
 use crate::backend::raft::recovery::freeze::Freeze;
 use crate::backend::raft::types::{Member, MemberId};
 
@@ -95,11 +95,50 @@ pub struct ResolvingTransport {
 #[async_trait]
 impl RaftTransport for ResolvingTransport {
     async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
-        if self.hold.is_frozen() {
-            return Err(Error::NotSent("this member is frozen for recovery".into()));
-        }
+        require_unfrozen(&self.hold)?;
         let to = self.places.resolve(envelope.to, to);
         self.ask.ask(&to, envelope, limit).await
+    }
+
+    async fn open_stream(&self, id: MemberId, to: &Member, limit: Duration) -> Option<Box<dyn RpcStream>> {
+        require_unfrozen(&self.hold).ok()?;
+        let resolved = self.places.resolve(id, to);
+        let inner = self.ask.open_stream(id, &resolved, limit).await?;
+        let addresses = self.places.clone();
+        Some(Box::new(ResolvedStream { inner, id, resolved, addresses, freeze: self.hold.clone() }))
+    }
+}
+
+fn require_unfrozen(freeze: &Freeze) -> Result<(), Error> {
+    if freeze.is_frozen() {
+        return Err(Error::NotSent("this member is frozen for recovery".into()));
+    }
+    Ok(())
+}
+
+/// Applies the checks of [`ResolvingTransport`] to each message of a stream.
+#[derive(Debug)]
+struct ResolvedStream {
+    inner: Box<dyn RpcStream>,
+    id: MemberId,
+    resolved: Member,
+    addresses: AddressBook,
+    freeze: Freeze,
+}
+
+#[async_trait]
+impl RpcStream for ResolvedStream {
+    fn send(&mut self, envelope: RpcEnvelope) -> Result<(), Error> {
+        require_unfrozen(&self.freeze)?;
+        self.inner.send(envelope)
+    }
+
+    async fn receive(&mut self) -> Result<RpcResponse, Error> {
+        self.inner.receive().await
+    }
+
+    fn is_current(&self) -> bool {
+        self.inner.is_current() && self.addresses.resolve(self.id, &self.resolved) == self.resolved
     }
 }
 

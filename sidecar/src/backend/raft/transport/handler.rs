@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::rpc::{Error, RpcEnvelope, RpcRequest, RpcResponse};
 use crate::backend::raft::membership::leave;
-use crate::backend::raft::node::RaftNode;
+use crate::backend::raft::node::{Leader, RaftNode};
 use crate::backend::raft::read_index;
 use crate::backend::raft::sequencer::Sequencer;
 use crate::backend::raft::types::{Snapshot, SnapshotMeta, Vote};
@@ -18,13 +18,19 @@ const MAX_RECORDS: usize = 4096;
 pub struct RpcHandler {
     node: Arc<RaftNode>,
     sequencer: Arc<Sequencer>,
+    head: Option<read_index::Handle>,
 }
 
 impl RpcHandler {
     /// Creates the handler.
     #[must_use]
     pub fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> Self {
-        Self { node, sequencer }
+        Self { node, sequencer, head: None }
+    }
+
+    /// Lets the followers' requests for the head share this member's own.
+    pub(crate) fn with_head(self, head: read_index::Handle) -> Self {
+        Self { head: Some(head), ..self }
     }
 
     /// Handles one RPC. Cancel safe. Must be called inside a Tokio runtime.
@@ -73,11 +79,17 @@ impl RpcHandler {
                 return Err(Error::Refused(format!("more than {MAX_RECORDS} records in one request")));
             }
             RpcRequest::Propose(records) => RpcResponse::Propose(self.sequencer.append(records).await),
-            RpcRequest::Head => {
-                RpcResponse::Head(read_index::leader_head(&self.node, read_index::READ_INDEX_TIMEOUT).await)
-            }
+            RpcRequest::Head => RpcResponse::Head(self.head().await),
             RpcRequest::Needed => RpcResponse::Needed(leave::is_voter(&self.node, from).await),
         })
+    }
+
+    async fn head(&self) -> Option<u64> {
+        match &self.head {
+            Some(_) if self.node.leader() != Leader::Me => None,
+            Some(head) => head.next().await.ok(),
+            None => read_index::leader_head(&self.node, read_index::READ_INDEX_TIMEOUT).await,
+        }
     }
 
     async fn install(&self, vote: Vote, meta: SnapshotMeta) -> Result<RpcResponse, Error> {

@@ -4,23 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use axum::Router;
-use axum::body::to_bytes;
+use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;
 use axum::routing::post;
+use axum::{Extension, Router};
+use bytes::Bytes;
 use decree_wire::identity::Peer;
 use http::StatusCode;
-use postcard::ser_flavors::Size;
-use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse};
-use crate::backend::raft::peers::client::PeerClient;
-use crate::backend::raft::peers::{self, Target};
-use crate::backend::raft::types::Member;
+use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse, RpcStream};
+use crate::backend::raft::peers::client::{PeerClient, PeerStream};
+use crate::backend::raft::peers::framing::Frame;
+use crate::backend::raft::peers::{self, Target, server};
+use crate::backend::raft::types::{Member, MemberId};
 
 /// The path prefix. The encoding has no field names, so any change to a message type needs a new version.
 const VERSION: &str = "/raft/v1";
+/// The path of a stream of [`RpcEnvelope`]s and [`StreamResponse`]s. Releases before 0.5.0 reject it.
+const STREAM_PATH: &str = "/streams/raft/v1";
 
 /// A [`RaftTransport`] implementation that uses pooled peer connections.
 #[derive(Clone, Debug)]
@@ -39,17 +43,55 @@ impl RaftTransport for PeerTransport {
     async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
         let path = [VERSION, "/", envelope.question.kind()].concat();
         let body = encode(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
-        let target = Target { pod: to.agent.clone(), address: to.address.clone() };
-        let response = self.0.call(&target, &path, body.into(), limit).await.map_err(error)?;
-        postcard::from_bytes(&response)
-            .map_err(|error| Error::NoAnswer(format!("decode the response: {error}")))
+        decode_response(&self.0.call(&target(to), &path, body, limit).await.map_err(error)?)
+    }
+
+    async fn open_stream(&self, _: MemberId, to: &Member, limit: Duration) -> Option<Box<dyn RpcStream>> {
+        let opened = self.0.open_stream(&target(to), STREAM_PATH, limit).await;
+        let stream = opened.inspect_err(|error| tracing::debug!(%error, "cannot open a stream")).ok()?;
+        Some(Box::new(stream))
     }
 }
 
-/// Measures the message first, because a growing buffer would copy its entries several times.
-fn encode(message: &impl Serialize) -> postcard::Result<Vec<u8>> {
-    let size = postcard::serialize_with_flavor(message, Size::default())?;
-    postcard::to_extend(message, Vec::with_capacity(size))
+#[async_trait]
+impl RpcStream for PeerStream {
+    fn send(&mut self, envelope: RpcEnvelope) -> Result<(), Error> {
+        let frame = Frame::encode(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
+        self.send_frame(frame).map_err(Error::NoAnswer)
+    }
+
+    async fn receive(&mut self) -> Result<RpcResponse, Error> {
+        match decode_response(&self.next_message().await.map_err(Error::NoAnswer)?)? {
+            StreamResponse::Answered(response) => Ok(response),
+            StreamResponse::Refused(why) => Err(Error::Refused(why)),
+            StreamResponse::Failed(why) => Err(Error::NoAnswer(why)),
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        self.has_current_connection()
+    }
+}
+
+/// The response to one message of a stream, which has no HTTP status of its own.
+#[derive(Debug, Serialize, Deserialize)]
+enum StreamResponse {
+    Answered(RpcResponse),
+    /// The request had no effect.
+    Refused(String),
+    Failed(String),
+}
+
+fn target(member: &Member) -> Target {
+    Target { pod: member.agent.clone(), address: member.address.clone() }
+}
+
+fn encode(message: &impl Serialize) -> postcard::Result<Bytes> {
+    Frame::encode(message).map(Frame::into_message)
+}
+
+fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    postcard::from_bytes(bytes).map_err(|error| Error::NoAnswer(format!("decode the response: {error}")))
 }
 
 fn error(error: peers::Error) -> Error {
@@ -72,13 +114,42 @@ pub trait RpcService: Send + Sync {
 
 /// Returns the routes for Raft RPCs.
 pub fn router(service: Arc<dyn RpcService>) -> Router {
-    Router::new().route(&format!("{VERSION}/{{kind}}"), post(handle)).with_state(service)
+    Router::new()
+        .route(&format!("{VERSION}/{{kind}}"), post(handle))
+        .route(STREAM_PATH, post(handle_stream))
+        .with_state(service)
+}
+
+/// Passes each message to the service as if it were a request, so that it gets the same checks.
+async fn handle_stream(
+    State(service): State<Arc<dyn RpcService>>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+) -> Result<Body, StatusCode> {
+    let pod: Arc<str> = peer.pod.into();
+    let body = server::stream::respond(request, move |message| {
+        let service = service.clone();
+        let pod = pod.clone();
+        async move {
+            let response = match postcard::from_bytes(&message) {
+                Ok(envelope) => service.answer(&pod, envelope).await,
+                Err(error) => Err(Error::Refused(format!("decode the request: {error}"))),
+            };
+            let response = match response {
+                Ok(response) => StreamResponse::Answered(response),
+                Err(Error::Refused(why)) => StreamResponse::Refused(why),
+                Err(Error::NotSent(why) | Error::NoAnswer(why)) => StreamResponse::Failed(why),
+            };
+            Frame::encode(&response).map_err(|error| format!("encode the response: {error}"))
+        }
+    });
+    body.ok_or(StatusCode::BAD_REQUEST)
 }
 
 async fn handle(
     State(service): State<Arc<dyn RpcService>>,
     request: Request,
-) -> Result<Vec<u8>, impl IntoResponse> {
+) -> Result<Bytes, impl IntoResponse> {
     let refused = |text: String| (StatusCode::BAD_REQUEST, text);
     let (head, body) = request.into_parts();
     let peer = head.extensions.get::<Peer>().ok_or_else(|| refused("the caller is not an agent".into()))?;
@@ -92,5 +163,18 @@ async fn handle(
         Err(error @ (Error::NotSent(_) | Error::NoAnswer(_))) => {
             Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// If this fails, keep the old encoding or add a new path.
+    #[test]
+    fn the_responses_of_a_stream_keep_their_encoding() {
+        assert_eq!(encode(&StreamResponse::Answered(RpcResponse::Head(Some(7)))).unwrap(), [0, 5, 1, 7][..]);
+        assert_eq!(encode(&StreamResponse::Refused("a".into())).unwrap(), [1, 1, b'a'][..]);
+        assert_eq!(encode(&StreamResponse::Failed("a".into())).unwrap(), [2, 1, b'a'][..]);
     }
 }

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
-use super::piggyback;
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse};
+use super::channel::Channel;
+use super::pipeline;
+use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
 use crate::backend::raft::types::{
     AppendRequest, AppendResponse, AppendResult, Member, MemberId, Snapshot, SnapshotResponse,
     TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
@@ -49,30 +50,46 @@ pub struct MemberClient {
 
 type RpcFailure = RPCError<TypeConfig>;
 
-impl MemberClient {
-    async fn call(&self, request: RpcRequest, limit: Duration) -> Result<RpcResponse, RpcFailure> {
-        let Network { incarnation, from, ask: transport, .. } = &self.network;
-        let envelope =
-            RpcEnvelope { incarnation: incarnation.clone(), from: *from, to: self.to, question: request };
-        transport.ask(&self.member, envelope, limit).await.map_err(|error| match &error {
+impl From<Error> for RpcFailure {
+    fn from(error: Error) -> Self {
+        match &error {
             // openraft backs off only after `Unreachable`.
-            Error::NotSent(_) | Error::Refused(_) => RPCError::Unreachable(Unreachable::new(&error)),
-            Error::NoAnswer(_) => RPCError::Network(NetworkError::new(&error)),
-        })
+            Error::NotSent(_) | Error::Refused(_) => Self::Unreachable(Unreachable::new(&error)),
+            Error::NoAnswer(_) => Self::Network(NetworkError::new(&error)),
+        }
+    }
+}
+
+impl MemberClient {
+    pub(super) fn envelope(&self, request: RpcRequest) -> RpcEnvelope {
+        let Network { incarnation, from, .. } = &self.network;
+        RpcEnvelope { incarnation: incarnation.clone(), from: *from, to: self.to, question: request }
     }
 
-    /// Sends an `AppendEntries` RPC with entries, a commit index, or both.
-    async fn append(&self, request: AppendRequest, limit: Duration) -> Result<AppendResponse, RpcFailure> {
-        let limit = if request.entries.is_empty() { limit } else { self.network.patience };
+    /// Timeout for an append with entries.
+    pub(super) fn append_timeout(&self) -> Duration {
+        self.network.patience
+    }
+
+    async fn call(&self, request: RpcRequest, limit: Duration) -> Result<RpcResponse, Error> {
+        self.network.ask.ask(&self.member, self.envelope(request), limit).await
+    }
+
+    /// Sends an `AppendEntries` RPC as a separate request. `limit` applies only if it has no entries.
+    pub(super) async fn append(
+        &self,
+        request: AppendRequest,
+        limit: Duration,
+    ) -> Result<AppendResponse, Error> {
+        let limit = if request.entries.is_empty() { limit } else { self.append_timeout() };
         match self.call(RpcRequest::Append(request), limit).await? {
             RpcResponse::Append(response) => Ok(response),
-            other => Err(Self::unexpected(&other)),
+            other => Err(Error::unexpected(&other)),
         }
     }
 
-    fn unexpected(response: &RpcResponse) -> RpcFailure {
-        let what = format!("unexpected response type: {response:?}");
-        RPCError::Unreachable(Unreachable::from_string(what))
+    pub(super) async fn open_stream(&self) -> Option<Box<dyn RpcStream>> {
+        self.network.ask.open_stream(self.to, &self.member, self.append_timeout()).await
     }
 }
 
@@ -85,7 +102,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: AppendRequest,
         option: RPCOption,
     ) -> Result<AppendResponse, RpcFailure> {
-        self.append(request, option.hard_ttl()).await
+        Ok(self.append(request, option.hard_ttl()).await?)
     }
 
     fn stream_append<'s, S>(
@@ -96,16 +113,14 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let client = &*self;
-        let limit = option.hard_ttl();
-        let responses = piggyback::responses(requests, move |request| client.append(request, limit));
-        Box::pin(async { Ok(responses.boxed()) })
+        let responses = pipeline::responses(requests, Channel::new(self, option.hard_ttl()));
+        Box::pin(async { Ok(responses.err_into().boxed()) })
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcFailure> {
         match self.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
-            other => Err(Self::unexpected(&other)),
+            other => Err(Error::unexpected(&other).into()),
         }
     }
 
@@ -116,7 +131,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     ) -> Result<VoteResponse, RpcFailure> {
         match self.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
-            other => Err(Self::unexpected(&other)),
+            other => Err(Error::unexpected(&other).into()),
         }
     }
 
@@ -131,11 +146,11 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         let response = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),
-            response = call => response?,
+            response = call => response.map_err(RpcFailure::from)?,
         };
         match response {
             RpcResponse::Snapshot(response) => Ok(response),
-            other => Err(Self::unexpected(&other).into()),
+            other => Err(RpcFailure::from(Error::unexpected(&other)).into()),
         }
     }
 
@@ -146,7 +161,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     ) -> Result<TransferResponse, RpcFailure> {
         match self.call(RpcRequest::Transfer(request), option.hard_ttl()).await? {
             RpcResponse::Transfer(response) => Ok(response),
-            other => Err(Self::unexpected(&other)),
+            other => Err(Error::unexpected(&other).into()),
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse};
+use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
 use crate::backend::raft::storage::log_store::Store;
-use crate::backend::raft::types::Member;
+use crate::backend::raft::types::{Member, MemberId};
 
 #[derive(Debug)]
 pub(crate) struct PrefixTransport {
@@ -31,5 +31,10 @@ impl RaftTransport for PrefixTransport {
             envelope.question = RpcRequest::SnapshotWithPrefix(vote, meta, prefix);
         }
         self.inner.ask(to, envelope, limit).await
+    }
+
+    /// Streams carry only appends.
+    async fn open_stream(&self, id: MemberId, to: &Member, limit: Duration) -> Option<Box<dyn RpcStream>> {
+        self.inner.open_stream(id, to, limit).await
     }
 }

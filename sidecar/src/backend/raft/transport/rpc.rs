@@ -21,6 +21,30 @@ use crate::backend::raft::types::{
 pub trait RaftTransport: Send + Sync + fmt::Debug {
     /// Sends a request to `to` and returns the response.
     async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error>;
+
+    /// Opens an ordered stream to member `id` within `limit`. Returns `None` if that fails, or if the transport or the
+    /// member has no streams. The caller then uses [`Self::ask`].
+    async fn open_stream(&self, id: MemberId, to: &Member, limit: Duration) -> Option<Box<dyn RpcStream>> {
+        let _ = (id, to, limit);
+        None
+    }
+}
+
+/// An ordered stream of RPCs to one member. The member MUST start the requests in order, and MUST respond in order.
+/// After an error, the caller drops the stream.
+#[async_trait]
+pub trait RpcStream: Send + fmt::Debug {
+    /// Queues a request. The caller limits how many have no response yet.
+    ///
+    /// # Errors
+    /// Fails if the stream is broken.
+    fn send(&mut self, envelope: RpcEnvelope) -> Result<(), Error>;
+
+    /// Waits for the response to the oldest request that has none. MUST be cancel safe. The caller limits the time.
+    async fn receive(&mut self) -> Result<RpcResponse, Error>;
+
+    /// Whether a new stream would take the same path. If not, the caller should replace this one.
+    fn is_current(&self) -> bool;
 }
 
 /// A request with its addressing information.
@@ -123,6 +147,13 @@ pub enum Error {
     /// The member rejected the sender or the kind of request. The request had no effect.
     #[error("the member rejected the request: {0}")]
     Refused(String),
+}
+
+impl Error {
+    /// The error for a response that does not fit its request. openraft backs off after it.
+    pub(super) fn unexpected(response: &RpcResponse) -> Self {
+        Self::Refused(format!("unexpected response type: {response:?}"))
+    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use futures::FutureExt;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body as _, Incoming};
@@ -19,14 +20,16 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
+use super::REQUEST_TIMEOUT;
 use super::handshake::Authenticated;
-use crate::backend::raft::peers::MAX_BODY_BYTES;
+use super::stream::StreamLimits;
 use crate::backend::raft::peers::caller::{Caller, Remote};
 use crate::backend::raft::peers::error_chain;
 use crate::backend::raft::peers::identity::Identities;
 use crate::backend::raft::peers::rejection::Refusals;
 use crate::backend::raft::peers::tasks::{AbortGuard, Tasks};
 use crate::backend::raft::peers::trust::Side;
+use crate::backend::raft::peers::{MAX_BODY_BYTES, STREAMS};
 
 /// Maximum number of concurrent requests per connection.
 const MAX_STREAMS: u32 = 256;
@@ -37,8 +40,6 @@ const FRAME: u32 = 256 << 10;
 const HEAD_BYTES: u32 = 8 << 10;
 /// Maximum body size of a request from the operator.
 const OPERATOR_BYTES: usize = 1 << 20;
-/// Timeout for reading and handling a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between checks that the caller's certificate is still valid.
 const CERT_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Keep-alive ping interval and timeout.
@@ -63,14 +64,25 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
     let _owner = AbortGuard(tasks.clone());
     let (peers, operator) = shared.memory.clone();
     let router = shared.router.clone();
+    let stop = shared.stop.clone();
     let authenticated_caller = caller.clone();
     let (memory, max_bytes) = match &caller {
         Caller::Peer(_) => (peers, MAX_BODY_BYTES),
         Caller::Operator(_) => (operator, OPERATOR_BYTES),
     };
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(Remote(remote));
-        handle_request(router.clone(), memory.clone(), max_bytes, authenticated_caller.clone(), request)
+        let is_stream = request.uri().path().starts_with(STREAMS);
+        let extensions = request.extensions_mut();
+        extensions.insert(Remote(remote));
+        extensions.insert(authenticated_caller.clone());
+        if let Caller::Peer(peer) = &authenticated_caller {
+            extensions.insert(peer.clone());
+            if is_stream {
+                extensions.insert(StreamLimits { memory: memory.clone(), stop: stop.clone() });
+                return router.clone().oneshot(request).left_future();
+            }
+        }
+        handle_request(router.clone(), memory.clone(), max_bytes, request).right_future()
     });
     let connection = http2::Builder::new(tasks)
         .timer(TokioTimer::new())
@@ -118,11 +130,10 @@ async fn handle_request(
     router: Router,
     memory: Arc<Semaphore>,
     max_bytes: usize,
-    caller: Caller,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let handled = timeout(REQUEST_TIMEOUT, async {
-        let (mut head, body) = request.into_parts();
+        let (head, body) = request.into_parts();
         let length = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
         let length = length.or((head.method == Method::GET).then_some(0));
         let Some(length) = length.filter(|length| *length <= max_bytes) else {
@@ -140,10 +151,6 @@ async fn handle_request(
             Ok(body) => body.to_bytes(),
             Err(error) => return error_response(StatusCode::BAD_REQUEST, error_chain(&*error)),
         };
-        if let Caller::Peer(peer) = &caller {
-            head.extensions.insert(peer.clone());
-        }
-        head.extensions.insert(caller);
         // The router's error type is `Infallible`.
         router
             .oneshot(Request::from_parts(head, Body::from(body)))
