@@ -70,8 +70,7 @@ impl OpaBenchmark<'_> {
     }
 
     pub(crate) async fn writes_with_keys(&self) -> Result<()> {
-        // Those releases predate keys.
-        let builds = self.builds.iter().filter(|build| !build.is_release).cloned().collect();
+        let builds = self.builds.iter().filter(|build| build.has_keys).cloned().collect();
         self.write_and_replay("in OPA with keys", builds, add_keys).await
     }
 

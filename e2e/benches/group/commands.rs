@@ -1,5 +1,8 @@
 //! Commands through the local API against puts in etcd. The applications respond immediately.
 
+use std::path::Path;
+use std::time::Duration;
+
 use anyhow::Result;
 use decree_bench::builds::Build;
 use decree_bench::clients::Load;
@@ -20,9 +23,17 @@ enum Delivery {
 }
 
 async fn start_groups(builds: &[Build], delivery: Delivery) -> Result<Vec<(&str, Group)>> {
+    start_apart(builds, delivery, Duration::ZERO).await
+}
+
+async fn start_apart(
+    builds: &[Build],
+    delivery: Delivery,
+    round_trip: Duration,
+) -> Result<Vec<(&str, Group)>> {
     let mut groups = Vec::new();
     for build in builds {
-        let group = Group::start_with(&build.program, MEMBERS, |mut config| {
+        let group = Group::start_apart(&build.program, MEMBERS, round_trip, |mut config| {
             if delivery == Delivery::Batches {
                 config["classes"][0]["batch"] = json!({});
             }
@@ -51,6 +62,16 @@ pub(crate) async fn applied(rates: &Rates, builds: &[Build], etcd: &etcd::Cluste
         etcd.compare(rates, work, &start_groups(builds, delivery).await?, apply).await?;
     }
     Ok(())
+}
+
+/// Measures applied commands with `round_trip` between the members, and clients at all of them.
+pub(crate) async fn apart(rates: &Rates, builds: &[Build], etcd: &Path, round_trip: Duration) -> Result<()> {
+    let rates = Rates { is_spread: true, ..rates.clone() };
+    let etcd = etcd::Cluster::start(etcd, round_trip).await?;
+    let groups = start_apart(builds, Delivery::Batches, round_trip).await?;
+    let payload = json_payload(PAYLOAD);
+    let apply = async |group: &Group, load| group.post("/v1/commands", &payload, load).await;
+    etcd.compare(&rates, &format!("Applied {} ms apart", round_trip.as_millis()), &groups, apply).await
 }
 
 /// Measures the parts of ordering without Decree. No group on this machine can be faster than these.

@@ -11,6 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use decree_bench::clients::{Load, Sample, repeat_for, run_clients};
 use decree_bench::ports::free_address;
 use decree_bench::rates::Rates;
+use decree_bench::relay;
 use decree_bench::rounds::{MEMBERS, PAYLOAD};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
@@ -38,11 +39,15 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn start(etcd: &Path) -> Result<Self> {
+    /// `round_trip` is added between the members.
+    pub(crate) async fn start(etcd: &Path, round_trip: Duration) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let peers = (0..MEMBERS).map(|_| free_address()).collect::<Result<Vec<_>>>()?;
         let clients = (0..MEMBERS).map(|_| free_address()).collect::<Result<Vec<_>>>()?;
-        let all: Vec<_> = peers.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}")).collect();
+        let advertised =
+            peers.iter().map(|peer| relay::delayed(*peer, round_trip)).collect::<Result<Vec<_>>>()?;
+        let all: Vec<_> =
+            advertised.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}")).collect();
         let mut children = Vec::new();
         for n in 0..MEMBERS {
             let peer = format!("http://{}", peers[n]);
@@ -53,7 +58,7 @@ impl Cluster {
                 .arg(format!("--data-dir={}", directory.path().join(n.to_string()).display()));
             command
                 .arg(format!("--listen-peer-urls={peer}"))
-                .arg(format!("--initial-advertise-peer-urls={peer}"));
+                .arg(format!("--initial-advertise-peer-urls=http://{}", advertised[n]));
             command
                 .arg(format!("--listen-client-urls={client}"))
                 .arg(format!("--advertise-client-urls={client}"));

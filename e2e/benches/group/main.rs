@@ -62,6 +62,9 @@ struct Arguments {
     /// Measure ten times the agents and ten times the payload instead
     #[arg(long, conflicts_with_all = ["optional_features", "applied"])]
     growth: bool,
+    /// Measure applied commands with each of these round trips between the members instead, in milliseconds
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["optional_features", "applied", "growth"])]
+    round_trips: Vec<u64>,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -106,7 +109,14 @@ async fn run(arguments: Arguments, builds: &[Build], parts: &Parts, progress: &P
         return growth::run(&rates, &builds[0].program).await;
     }
     parts.ensure_etcd(progress)?;
-    let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
+    let etcd = parts.etcd.join("etcd");
+    if !arguments.round_trips.is_empty() {
+        for millis in arguments.round_trips {
+            commands::apart(&rates, builds, &etcd, Duration::from_millis(millis)).await?;
+        }
+        return Ok(());
+    }
+    let etcd = etcd::Cluster::start(&etcd, Duration::ZERO).await?;
     if arguments.applied.is_empty() {
         commands::ordered(&rates, builds, &etcd).await?;
         if arguments.bounds {

@@ -29,7 +29,7 @@ impl Release {
 
     const ALL: [Self; 5] = [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4];
 
-    pub(super) fn of_commit(commit: &str) -> Result<Self> {
+    pub fn of_commit(commit: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|release| release.commit == commit);
         found.with_context(|| {
             let commits = Self::ALL.map(|release| release.commit).join(" or ");

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use decree_e2e::parts::Release;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
+use decree_wire::settings::CONCURRENCY_LEVEL;
 
 #[derive(Debug, clap::Args)]
 pub struct BuildArguments {
@@ -21,8 +23,8 @@ pub struct BuildArguments {
 pub struct Build {
     pub name: String,
     pub program: PathBuf,
-    /// Whether it is one of the releases that `--beside` builds.
-    pub is_release: bool,
+    /// Whether it supports keys, as all but the first releases do.
+    pub has_keys: bool,
 }
 
 impl BuildArguments {
@@ -32,7 +34,7 @@ impl BuildArguments {
             Some(sidecar) => sidecar.clone(),
             None => install::build_release(cluster, &["decree-sidecar"], progress)?.join("decree-sidecar"),
         };
-        let mut builds = vec![Build { name: "Decree".into(), program: sidecar, is_release: false }];
+        let mut builds = vec![Build { name: "Decree".into(), program: sidecar, has_keys: true }];
         for name in &self.beside {
             let is_release = !name.contains('/');
             let program = if is_release {
@@ -40,7 +42,8 @@ impl BuildArguments {
             } else {
                 PathBuf::from(name)
             };
-            builds.push(Build { name: name.clone(), program, is_release });
+            let has_keys = !is_release || Release::of_commit(name)?.level >= CONCURRENCY_LEVEL;
+            builds.push(Build { name: name.clone(), program, has_keys });
         }
         Ok(builds)
     }

@@ -14,6 +14,7 @@ pub mod ports;
 pub mod rates;
 mod ratio;
 pub mod receiver;
+pub mod relay;
 pub mod report;
 pub mod results;
 pub mod rounds;

@@ -16,6 +16,7 @@ use crate::config::{config, install, peer, pod};
 use crate::http::{HttpConnection, with_json};
 use crate::ports::free_address;
 use crate::receiver::{self, Busy};
+use crate::relay;
 use crate::rounds::MEMBERS;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,6 +58,16 @@ impl Group {
 
     /// Starts `count` members, whose sidecar configuration is changed by `edit`.
     pub async fn start_with(sidecar: &Path, count: usize, edit: impl Fn(Value) -> Value) -> Result<Self> {
+        Self::start_apart(sidecar, count, Duration::ZERO, edit).await
+    }
+
+    /// Like [`Self::start_with`], with this round trip between the members.
+    pub async fn start_apart(
+        sidecar: &Path,
+        count: usize,
+        round_trip: Duration,
+        edit: impl Fn(Value) -> Value,
+    ) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let authority = CertificateAuthority::new()?;
         let endpoint = |number| {
@@ -69,13 +80,12 @@ impl Group {
             })
         };
         let endpoints = (0..count).map(endpoint).collect::<Result<Vec<_>>>()?;
-        let members: Vec<_> = endpoints
-            .iter()
-            .enumerate()
-            .map(
-                |(n, member_endpoints)| json!({"pod": pod(n), "address": member_endpoints.peers.to_string()}),
-            )
-            .collect();
+        let mut members = Vec::new();
+        for Endpoints { number, peers, .. } in &endpoints {
+            members.push(
+                json!({"pod": pod(*number), "address": relay::delayed(*peers, round_trip)?.to_string()}),
+            );
+        }
         let mut children = Vec::new();
         let busy = Busy::default();
         for (n, member_endpoints) in endpoints.iter().enumerate() {
