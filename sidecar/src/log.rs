@@ -151,19 +151,20 @@ impl EntryFingerprint {
         log_time: i64,
         leader_epoch: Option<i32>,
     ) -> Self {
-        let mut hash = Sha256::new();
-        let mut field = |bytes: Option<&[u8]>| {
-            // The length prefix keeps field boundaries unambiguous, and distinguishes absent from empty.
-            hash.update(&bytes.map_or(u64::MAX, |b| b.len() as u64).to_be_bytes());
-            hash.update(bytes.unwrap_or_default());
-        };
-        field(Some(&log_time.to_be_bytes()));
-        field(value);
+        // The length prefix keeps field boundaries unambiguous, and distinguishes absent from empty.
+        let length = |bytes: Option<&[u8]>| bytes.map_or(u64::MAX, |bytes| bytes.len() as u64).to_be_bytes();
+        // The headers' fields are short, so one update for all of them is cheaper.
+        let mut fields = Vec::with_capacity(64 * headers.len());
         for (header, value) in headers {
-            field(Some(header.as_ref().as_bytes()));
-            field(value.as_deref());
+            for field in [Some(header.as_ref().as_bytes()), value.as_deref()] {
+                fields.extend_from_slice(&length(field));
+                fields.extend_from_slice(field.unwrap_or_default());
+            }
         }
-        Self { hash: hash.finish(), leader_epoch }
+        let time = log_time.to_be_bytes();
+        let hash =
+            Sha256::of(&[&length(Some(&time)), &time, &length(value), value.unwrap_or_default(), &fields]);
+        Self { hash, leader_epoch }
     }
 }
 
@@ -279,5 +280,21 @@ impl Error {
             Self::Missing(_) => "LogMissing",
             Self::Invalid(_) => "LogRefused",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checkpoints store this hash. If the test fails, keep the old value.
+    #[test]
+    fn an_entry_keeps_its_released_fingerprint() {
+        let headers = vec![("a".into(), Some("1".into())), ("b".into(), None)];
+        let mark = EntryFingerprint::of(&Record { value: Some("value".into()), headers }, 7, None);
+        assert_eq!(
+            hex::encode(mark.hash),
+            "3fae72202e5c0f260a2d41ebf177a25ecca99b4aa63819c51ebc4e783c391cde"
+        );
     }
 }

@@ -37,7 +37,7 @@ pub use deadline::{DEFAULT_WAIT, MAX_WAIT};
 pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
 use linger::Linger;
-use pending::PendingCommands;
+use pending::{PendingCommands, PendingKey};
 pub(crate) use rate_limit::RateLimit;
 use retry::Retry;
 pub(crate) use write_gate::WriteGate;
@@ -309,9 +309,9 @@ impl Proposer {
         command.head = Some(head);
         command.version = Some(self.proposal_version());
         // A retry of a command that this agent has committed but not yet applied needs no second entry.
-        let fingerprint = command.fingerprint();
+        let key = self.pending.key(&identity, &command);
         let ordered = match has_client_id {
-            true => self.pending.find_identical(&identity, fingerprint, self.next()),
+            true => self.pending.find_identical(key, self.next()),
             false => None,
         };
         let (position, duplicate, retried) = match ordered {
@@ -327,13 +327,13 @@ impl Proposer {
                 }
                 self.quota.admit(&command)?;
                 if let Some(enrich) = enrich {
-                    deadline += self.enrich(&mut command, fingerprint, enrich).await?;
+                    deadline += self.enrich(&mut command, enrich).await?;
                 }
                 if let Some(class) = &self.class {
                     command.set_proposing_class(class.clone());
                 }
                 let span = span.and_then(|span| spans::start_append(span, &mut command));
-                let appended = self.append(command, &identity, fingerprint, deadline).await;
+                let appended = self.append(command, &identity, key, deadline).await;
                 if let Some(span) = span {
                     spans::end_append(span, appended.as_ref().map(|(position, _)| *position));
                 }
@@ -391,17 +391,17 @@ impl Proposer {
         }
     }
 
-    /// Enriches an admitted command whose fingerprint is `original`. Returns how long that took.
+    /// Enriches an admitted command. Returns how long that took.
     async fn enrich<E: Send>(
         &self,
         command: &mut Command,
-        original: Fingerprint,
         enrich: &mut dyn Enrich<Error = E>,
     ) -> Result<Duration, Failure<E>> {
         let busy = Error::Busy { what: "too many commands are waiting for upstreams" };
         let _slot = self.enriching.try_acquire().map_err(|_| busy)?;
         let started = Instant::now();
         let size = command.payload.len();
+        let original = command.fingerprint();
         let enriched = self.cancel_waits.run_until_cancelled(enrich.enrich(command)).await;
         enriched.ok_or(Error::Draining)?.map_err(Failure::Enrichment)?;
         command.mark_enriched(original);
@@ -524,7 +524,7 @@ impl Proposer {
         &self,
         command: Command,
         identity: &Identity,
-        fingerprint: Fingerprint,
+        key: PendingKey,
         deadline: Instant,
     ) -> Result<(Position, bool), Error> {
         let not_ordered = |why: String| Error::NotOrdered { id: identity.id.clone(), why };
@@ -543,7 +543,7 @@ impl Proposer {
                     )));
                 }
                 Ok(Ok(position)) => {
-                    self.pending.insert(identity, fingerprint, position, self.next());
+                    self.pending.insert(key, position, self.next());
                     return Ok((position, unknown_result.is_some()));
                 }
                 Ok(Err(log::Error::Unknown(why))) => {

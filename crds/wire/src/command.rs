@@ -195,16 +195,8 @@ impl Command {
         {
             return original;
         }
-        let request = self.request.as_ref();
-        let parts: [Option<&[u8]>; 5] = [
-            request.map(|r| r.method.as_bytes()),
-            request.map(|r| r.target.as_bytes()),
-            self.kind.as_deref().map(str::as_bytes),
-            self.content_type.as_deref().map(str::as_bytes),
-            Some(&self.payload),
-        ];
         let mut hash = Context::new(&SHA256);
-        for part in parts {
+        for part in self.content() {
             // The length prefix keeps field boundaries unambiguous. The tag distinguishes absent from empty.
             match part {
                 Some(bytes) => {
@@ -216,6 +208,23 @@ impl Command {
             }
         }
         Fingerprint(hash.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
+    }
+
+    /// Everything that the fingerprint depends on, for a cheaper hash that is not stored.
+    #[must_use]
+    pub fn fingerprint_input(&self) -> impl std::hash::Hash + '_ {
+        (self.extensions.get(name::ENRICHED), self.content())
+    }
+
+    fn content(&self) -> [Option<&[u8]>; 5] {
+        let request = self.request.as_ref();
+        [
+            request.map(|r| r.method.as_bytes()),
+            request.map(|r| r.target.as_bytes()),
+            self.kind.as_deref().map(str::as_bytes),
+            self.content_type.as_deref().map(str::as_bytes),
+            Some(&self.payload),
+        ]
     }
 }
 

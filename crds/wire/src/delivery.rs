@@ -128,13 +128,20 @@ impl Builder {
     }
 
     fn insert_encoded(&mut self, header: &HeaderName, value: &str) {
-        self.insert(header, utf8_percent_encode(value, PERCENT_ENCODED));
+        for part in utf8_percent_encode(value, PERCENT_ENCODED) {
+            self.values.extend_from_slice(part.as_bytes());
+        }
+        self.insert_written(header);
     }
 
-    /// Leaves out a value that HTTP does not allow.
     fn insert(&mut self, header: &HeaderName, value: impl Display) {
         // Writing to memory cannot fail.
         let _ = write!(self.values, "{value}");
+        self.insert_written(header);
+    }
+
+    /// Inserts the bytes in `values`, unless HTTP does not allow them.
+    fn insert_written(&mut self, header: &HeaderName) {
         if let Ok(value) = HeaderValue::from_maybe_shared(self.values.split().freeze()) {
             self.headers.insert(header, value);
         }

@@ -59,12 +59,12 @@ impl fmt::Display for EngineName {
 /// position.
 #[must_use]
 pub fn seed(incarnation: &Incarnation, position: Position) -> u64 {
-    use sha2::{Digest, Sha256};
-    let mut hash = Sha256::new();
+    let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     hash.update(incarnation.0.as_bytes());
-    hash.update([0]);
-    hash.update(position.0.to_be_bytes());
-    let bytes: [u8; 32] = hash.finalize().into();
+    hash.update(&[0]);
+    hash.update(&position.0.to_be_bytes());
+    let hash = hash.finish();
+    let bytes = hash.as_ref();
     u64::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6], bytes[7]])
 }
 

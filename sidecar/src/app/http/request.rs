@@ -25,8 +25,11 @@ pub(super) fn build(delivery: &Delivery<'_>, settings: &Settings) -> Option<Requ
         }
     };
     if command.request.is_some() {
-        for header in HOP_BY_HOP {
-            headers.remove(header); // a client that writes to the log directly can set any header
+        // A client that writes to the log directly can set any header. Removing one parses its name, so look first.
+        if headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str())) {
+            for header in HOP_BY_HOP {
+                headers.remove(header);
+            }
         }
         headers.remove(EXPECT); // the body is sent immediately
     }

@@ -109,8 +109,14 @@ pub(super) fn encode_command(command: &Command) -> Result<Bytes, String> {
     out.put_u32(count);
     out.put_slice(&headers);
     let encoded = out.freeze();
-    let (_, parts) = decode_borrowed(&encoded).map_err(|error| error.to_string())?;
-    record::check_parts(parts.value.as_ref(), &parts.headers)?;
+    // These sizes include what the limits do not count, so most records need no exact check.
+    let may_exceed_limits = command.payload.len() > record::MAX_VALUE
+        || count as usize > record::MAX_OWN_HEADERS
+        || headers.len() > record::MAX_OWN_HEADER_BYTES;
+    if may_exceed_limits {
+        let (_, parts) = decode_borrowed(&encoded).map_err(|error| error.to_string())?;
+        record::check_parts(parts.value.as_ref(), &parts.headers)?;
+    }
     Ok(encoded)
 }
 

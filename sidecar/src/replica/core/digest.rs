@@ -73,7 +73,10 @@ impl Chain {
 
     /// The current digest in its reported form.
     pub(crate) fn at(&self, position: Position) -> heartbeat::Digest {
-        heartbeat::Digest { position, hash: hex::encode(self.hash) }
+        // This runs for every command, and `hex::encode` pushes one character at a time.
+        let mut digits = vec![0; 2 * self.hash.len()];
+        hex::encode_to_slice(self.hash, &mut digits).expect("there are two digits for each byte");
+        heartbeat::Digest { position, hash: String::from_utf8(digits).expect("the digits are ASCII") }
     }
 }
 
