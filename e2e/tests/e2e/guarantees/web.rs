@@ -12,7 +12,7 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/state-checks.md");
+const GUIDE: &str = include_str!("../../../../docs/how-to/find-divergence.md");
 const APPLICATION: &str = include_str!("../../../../operator/cli/tests/cli/bookings.py");
 const ENGINE: &str = "bookings";
 const PORT: u16 = 8000;
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 #[ignore = "needs a cluster and Python: cargo verify"]
 fn a_row_that_is_changed_in_one_pod_is_reported_and_enters_no_snapshot_and_no_revision() -> Result<()> {
     TestCluster::of_test()?.in_namespace("changed-row", |namespace| {
-        let mut engine = guides::example(GUIDE)?;
+        let mut engine = guides::example(guides::after(GUIDE, "Compare files")?)?;
         engine["spec"]["agents"][0]["rollout"] = json!({"strategy": "Handover"});
         namespace.apply_on(engine, Backend::Raft)?;
         let mut deployment = manifests::with_state_volume(deployment(namespace)?, &["/state/app.db"]);
@@ -67,7 +67,7 @@ fn a_row_that_is_changed_in_one_pod_is_reported_and_enters_no_snapshot_and_no_re
 #[ignore = "needs a cluster and Python: cargo verify"]
 fn a_replaced_worker_is_rebuilt_before_it_serves() -> Result<()> {
     TestCluster::of_test()?.in_namespace("new-worker", |namespace| {
-        let mut engine = guides::example(GUIDE)?;
+        let mut engine = guides::example(guides::after(GUIDE, "Compare files")?)?;
         engine["spec"]["agents"][0].as_object_mut().context("find the class")?.remove("snapshot");
         engine["spec"]["agents"][0]["app"]
             .as_object_mut()
