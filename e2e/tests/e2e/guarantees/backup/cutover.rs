@@ -15,7 +15,7 @@ use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
-const GUIDE: &str = include_str!("../../../../../docs/how-to/migrate.md");
+const GUIDE: &str = include_str!("../../../../../docs/how-to/backup.md");
 const OLD: &str = "policy";
 const NEW: &str = "policy-2";
 const SERVICE: &str = "policy-clients";
@@ -68,7 +68,7 @@ fn moving_from_raft_to_kafka_under_load_applies_and_emits_each_command_once() ->
 /// Starts both engines, with counters in place of the guide's application. Returns a client of the guide's Service.
 fn start(namespace: &Namespace) -> Result<Client> {
     namespace.start_s3()?;
-    let mut new = guides::examples(guides::after(GUIDE, "Create the new engine")?)?.remove(0);
+    let mut new = guides::examples(guides::after(GUIDE, "Create the engine on the new backend")?)?.remove(0);
     let spec = &mut new["spec"];
     spec["kafka"]["bootstrapServers"] = namespace.cluster().kafka_bootstrap().split(',').collect();
     spec["snapshots"]["everyCommands"] = json!(SNAPSHOT_EVERY);
@@ -84,7 +84,7 @@ fn start(namespace: &Namespace) -> Result<Client> {
     old["spec"]["consensusGroup"] = json!({"name": OLD});
     old["spec"]["snapshots"]["trimLog"] = json!(false);
     old["spec"].as_object_mut().context("find the spec")?.remove("import");
-    let mut service = guides::examples(GUIDE)?.remove(0);
+    let mut service = guides::examples(guides::after(GUIDE, "Give the clients a stable address")?)?.remove(0);
     service["spec"]["ports"][0]["targetPort"] = json!(manifests::COUNTER_PORT);
     let pods = [manifests::counters(OLD, OLD_AGENTS), manifests::counters(NEW, NEW_AGENTS)];
     for manifest in [manifests::group(OLD, OLD_AGENTS), old, new, service].iter().chain(&pods) {

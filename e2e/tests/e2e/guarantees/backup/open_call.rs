@@ -14,7 +14,7 @@ use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::json;
 
-const GUIDE: &str = include_str!("../../../../../docs/how-to/migrate.md");
+const GUIDE: &str = include_str!("../../../../../docs/how-to/backup.md");
 const OLD: &str = "policy";
 const NEW: &str = "policy-2";
 const OLD_AGENTS: usize = 3;
