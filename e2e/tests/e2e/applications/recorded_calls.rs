@@ -16,7 +16,7 @@ use tiny_http::{Header, Request, Response, Server};
 use super::session::{Session, until};
 use super::{problems, readers, start};
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/recorded-calls.md");
+const GUIDE: &str = include_str!("../../../../docs/how-to/upstreams.md");
 const KEY: &str = "Bearer only-for-the-sidecar";
 const QUESTIONS: usize = 10;
 
@@ -72,7 +72,7 @@ fn each_request_makes_one_call_and_a_rebuild_or_restart_makes_none() -> Result<(
     let python = Parts::locate()?.ensure_python_hook_tools(&Progress::new())?;
     let [engine, app] =
         ["engine.yaml", "app.py"].map(|name| directory.path().join(name).display().to_string());
-    std::fs::write(&engine, guides::block(GUIDE, "yaml")?)?;
+    std::fs::write(&engine, guides::block(guides::after(GUIDE, "Record calls")?, "yaml")?)?;
     std::fs::write(&app, guides::block(GUIDE, "python")?)?;
     let (url, completions) = serve_model()?;
     let flags = [

@@ -9,7 +9,7 @@ use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::fixtures::manifests::RECORDER_PORT;
 use decree_wire::pod::port;
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/circuit-breakers.md");
+const GUIDE: &str = include_str!("../../../../docs/how-to/upstreams.md");
 const ENGINE: &str = "pricing";
 const TIMEOUT: Duration = Duration::from_secs(120);
 

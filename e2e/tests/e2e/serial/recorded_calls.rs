@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{brokers, repair};
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/recorded-calls.md");
+const GUIDE: &str = include_str!("../../../../docs/how-to/upstreams.md");
 const PULSAR_GUIDE: &str = include_str!("../../../../docs/how-to/pulsar.md");
 const ENGINE: &str = "assistant";
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -103,7 +103,7 @@ fn the_replicas_stay_equal_on_pulsar() -> Result<()> {
 /// The manual's engine for a Node application. Creates its Secret.
 fn engine(namespace: &Namespace) -> Result<Value> {
     namespace.apply_secret("llm-key", &[("Authorization", "Bearer key")])?;
-    let mut engine = guides::example(GUIDE)?;
+    let mut engine = guides::example(guides::after(GUIDE, "Record calls")?)?;
     let upstream = &mut engine["spec"]["upstreams"][0];
     upstream["url"] = json!("http://llm:8000");
     upstream["timeout"] = json!("5m");
