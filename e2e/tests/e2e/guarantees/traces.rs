@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::fixtures::guides::Backend;
+use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::servers::JAEGER_QUERY_PORT;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::Value;
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/tracing.md");
+const GUIDE: &str = include_str!("../../../../docs/how-to/monitor.md");
 const ENGINE: &str = "pricing";
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ fn a_trace_spans_all_agents_with_kafka() -> Result<()> {
 
 fn trace_a_command(namespace: &Namespace, backend: Backend) -> Result<()> {
     let jaeger = Client::new(format!("http://{}:{JAEGER_QUERY_PORT}", namespace.start_jaeger()?));
-    namespace.apply_example(GUIDE, backend)?;
+    namespace.apply_example(guides::after(GUIDE, "Trace commands")?, backend)?;
     let agents = namespace.start_recorders(ENGINE, 3)?;
     let request = |id: &str| Request {
         method: "POST",

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::repair;
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/events.md");
+const GUIDE: &str = include_str!("../../../../docs/how-to/subscriptions.md");
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -37,7 +37,7 @@ fn each_event_is_seen_once_and_in_order_with_raft() -> Result<()> {
 fn check(namespace: &Namespace, backend: Backend) -> Result<()> {
     let cluster = namespace.cluster();
     let mut engine = manifests::counter_engine(cluster, ENGINE);
-    engine["spec"]["events"] = guides::example(GUIDE)?["spec"]["events"].take();
+    engine["spec"]["events"] = guides::example(guides::after(GUIDE, "To Kafka")?)?["spec"]["events"].take();
     let topic =
         format!("{}.{}", engine["spec"]["events"]["topic"].as_str().context("topic")?, namespace.name());
     engine["spec"]["events"]["topic"] = json!(topic);
