@@ -2,6 +2,7 @@
 //! tree.
 
 mod cache;
+mod cargo;
 mod conda;
 mod debian;
 mod go;
@@ -296,10 +297,7 @@ impl Parts {
     /// Only cargo-nextest. Prefers conda-forge's, then one on `PATH`, and otherwise compiles it. Returns the program.
     pub fn ensure_nextest(&self, progress: &Progress) -> Result<PathBuf> {
         let prebuilt = conda::NEXTEST.recipe();
-        let micromamba = conda::is_available(&std::env::var_os("PATH").unwrap_or_default());
-        // The package is tested only on x86-64.
-        let installable = micromamba && cfg!(target_arch = "x86_64");
-        let part = if installable || directory(&self.cache, &prebuilt).exists() {
+        let part = if self.can_use_prebuilt(&prebuilt) {
             self.ensure_part(&prebuilt, progress, |context| conda::NEXTEST.install(context))?
         } else if nextest::is_on_path() {
             return Ok(nextest::PROGRAM.into());
@@ -307,6 +305,42 @@ impl Parts {
             self.ensure_part(&nextest::recipe(), progress, nextest::build)?
         };
         Ok(part.join(nextest::PROGRAM))
+    }
+
+    /// Only mdBook, which builds the manual. Returns the program.
+    pub fn ensure_mdbook(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_rust_program("mdbook", &conda::MDBOOK, progress)
+    }
+
+    /// Only lychee, which checks the manual's links. Returns the program.
+    pub fn ensure_lychee(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_rust_program("lychee", &conda::LYCHEE, progress)
+    }
+
+    /// Prefers conda-forge's package, and otherwise compiles the same version of the crate `name`.
+    fn ensure_rust_program(
+        &self,
+        name: &'static str,
+        package: &CondaPart,
+        progress: &Progress,
+    ) -> Result<PathBuf> {
+        let prebuilt = package.recipe();
+        let part = if self.can_use_prebuilt(&prebuilt) {
+            self.ensure_part(&prebuilt, progress, |context| package.install(context))?
+        } else {
+            let flags = vec!["--locked".to_owned(), "--debug".to_owned()];
+            let compiled = Recipe { name, version: prebuilt.version, files: Vec::new(), flags };
+            self.ensure_part(&compiled, progress, |context| cargo::install(context, &compiled))?
+        };
+        Ok(part.join(name))
+    }
+
+    /// Whether a Rust program's package from conda-forge is cached or can be installed.
+    fn can_use_prebuilt(&self, prebuilt: &Recipe) -> bool {
+        let micromamba = conda::is_available(&std::env::var_os("PATH").unwrap_or_default());
+        // These packages are tested only on x86-64.
+        let installable = micromamba && cfg!(target_arch = "x86_64");
+        installable || directory(&self.cache, prebuilt).exists()
     }
 
     /// Only SeaweedFS, the S3 server. It is not part of [`Self::ensure`], because few tests need it.

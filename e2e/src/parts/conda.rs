@@ -59,6 +59,12 @@ pub(super) const NEXTEST: CondaPart = CondaPart {
     programs: &[nextest::PROGRAM],
 };
 
+pub(super) const MDBOOK: CondaPart =
+    CondaPart { name: "mdbook-conda", version: "0.5.2", packages: &["mdbook"], programs: &["mdbook"] };
+
+pub(super) const LYCHEE: CondaPart =
+    CondaPart { name: "lychee-conda", version: "0.23.0", packages: &["lychee"], programs: &["lychee"] };
+
 /// Whether `micromamba` is in one of the directories of `path`, a value of `PATH`.
 pub(super) fn is_available(path: &OsStr) -> bool {
     std::env::split_paths(path).any(|directory| {

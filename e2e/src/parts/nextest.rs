@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::cache::{BuildContext, Recipe};
+use super::cargo;
 
 pub(super) const PROGRAM: &str = "cargo-nextest";
 pub(super) const VERSION: &str = "0.9.132";
@@ -27,12 +28,7 @@ pub(super) fn recipe() -> Recipe {
 }
 
 pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
-    let mut cargo = Command::new("cargo");
-    cargo.args(["install", PROGRAM, "--version", VERSION]).args(FLAGS).arg("--root").arg(context.source);
-    cargo.env("CARGO_TARGET_DIR", context.source.join("target")).env("CARGO_PROFILE_DEV_DEBUG", "false");
-    context.run(cargo.env_remove("RUSTC_WORKSPACE_WRAPPER"))?;
-    std::fs::rename(context.source.join("bin").join(PROGRAM), context.output.join(PROGRAM))
-        .context("move cargo-nextest into the part")
+    cargo::install(context, &recipe())
 }
 
 #[cfg(test)]
