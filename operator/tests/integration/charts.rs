@@ -6,16 +6,8 @@ use std::path::Path;
 
 #[test]
 fn the_charts_crds_match_the_generated_ones() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../charts/decree-crds/files/crds.yaml");
     let generated = decree_operator::resources::crds::yaml().unwrap();
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&file, &generated).unwrap();
-    }
-    let committed = std::fs::read_to_string(&file).unwrap();
-    assert_eq!(
-        committed, generated,
-        "write it with: UPDATE_GOLDEN=1 cargo test -p decree-operator --test integration charts"
-    );
+    crate::golden::assert_current("../charts/decree-crds/files/crds.yaml", &generated);
 }
 
 /// Reads a template of the operator's chart.

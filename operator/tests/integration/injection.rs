@@ -175,11 +175,7 @@ fn golden_of(name: &str, sidecar: &Sidecar) {
     let before: Value = serde_yaml::from_str(&read(&file(name, "yaml"))).unwrap();
     let after = injected(&before, sidecar);
     let text = serde_yaml::to_string(&after).unwrap();
-    let expected = file(name, "injected.yaml");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&expected, &text).unwrap();
-    }
-    assert_eq!(text, read(&expected), "{name}");
+    crate::golden::assert_current(file(name, "injected.yaml"), &text);
 
     let reinvoked: Pod = serde_json::from_value(after).unwrap();
     assert_eq!(

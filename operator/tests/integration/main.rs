@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
 mod charts;
+mod golden;
 mod injection;
 mod released_paths;
 mod selection;
