@@ -44,6 +44,8 @@ use telemetry::Telemetry;
 use upstreams::Upstream;
 
 /// Desired state of an engine: its ordering backend and the agent classes that apply its log.
+///
+/// Set `consensusGroup`, `kafka` or both, or else `pulsar`. See docs/concepts.md#choosing-a-backend.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "decree.dev",
@@ -110,7 +112,8 @@ pub struct DecisionEngineSpec {
     pub version: Option<i32>,
     /// Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
     /// `consensusGroup`, the cluster only hosts the proposals, decisions and events topics. At least one of
-    /// `kafka`, `consensusGroup` and `pulsar` is required.
+    /// `kafka`, `consensusGroup` and `pulsar` is required. All Secrets must be in the engine's namespace. For
+    /// examples and the ACLs, see docs/how-to/kafka.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<Kafka>,
     /// Selects the Raft backend: the agents' sidecars order the commands, using this ConsensusGroup. The
@@ -118,8 +121,9 @@ pub struct DecisionEngineSpec {
     /// `publish` fields. Cannot be added, removed or changed after creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consensus_group: Option<ConsensusGroupRef>,
-    /// Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be combined
-    /// with `kafka`, `consensusGroup` or `events`, and cannot be added or removed after creation.
+    /// Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be
+    /// combined with `kafka`, `consensusGroup`, `events` or `snapshots.trimLog`, and cannot be added or removed
+    /// after creation. With Pulsar, `replicate.maxBodySize` may be at most 4Mi. See docs/how-to/pulsar.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pulsar: Option<Pulsar>,
     /// Agent classes, 1 to 16. All agents of a class run the same application, and most engines need only one
@@ -134,44 +138,51 @@ pub struct DecisionEngineSpec {
     #[serde(default)]
     pub sidecar: Sidecar,
     /// Counters and sets in Redis. Agents update them without waiting for the log, and receive the merged
-    /// values through it.
+    /// values through it. See docs/how-to/counters-and-sets.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflict_free: Option<ConflictFree>,
-    /// Services that the application calls through the sidecar's circuit breakers, at most 32.
+    /// Services that the application calls through the sidecar's circuit breakers, at most 32. See
+    /// docs/how-to/circuit-breakers.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub upstreams: Vec<Upstream>,
-    /// Exports a trace of each command with OpenTelemetry.
+    /// Exports a trace of each command with OpenTelemetry. These fields override the variables in
+    /// `sidecar.env`. See docs/how-to/tracing.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub telemetry: Option<Telemetry>,
-    /// Rate limits for each agent's proposals.
+    /// Rate limits for each agent's proposals. Default: no limits. See docs/how-to/quotas.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
     /// Takes snapshots, so that recovery time and disk use follow the size of the state instead of the length
-    /// of the log. Default: no snapshots.
+    /// of the log. Default: no snapshots. See docs/how-to/snapshots.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Snapshots>,
-    /// Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order. Requires
-    /// `kafka`. Default: no events.
+    /// Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order.
+    /// Requires `kafka`. Default: no events. See docs/how-to/events.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub events: Option<Events>,
     /// Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
+    /// See docs/how-to/schedules.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub schedules: Vec<Schedule>,
-    /// Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16.
+    /// Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16. See
+    /// docs/how-to/subscriptions.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub subscriptions: Vec<Subscription>,
-    /// Starts the engine from an export. It accepts no write until the import is complete. Cannot be added or removed
-    /// after creation.
+    /// Starts the engine from an export. With `import: {}`, the engine waits for `decree import`. With `s3`,
+    /// its sidecars download the export. Cannot be added or removed after creation. See docs/how-to/backup.md.
+    ///
+    /// The engine accepts no write until the import is complete. It is `Ready` meanwhile, but its pods are not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<Import>,
-    /// Refuses all writes, while reads continue. The condition `ReadOnly` is true once that is in the log. Default:
-    /// false.
+    /// Refuses all writes with 503, while reads continue. The condition `ReadOnly` is true once that is in the
+    /// log, and the agents have finished the earlier commands. Default: false. See
+    /// docs/reference/lifecycle.md#read-only-mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
     /// Limits the sidecar's local API to what each class's application needs; see `agents[].localApi`. All other routes

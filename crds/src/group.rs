@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use status::ConsensusGroupStatus;
 
-/// Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members.
+/// Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members. See
+/// docs/how-to/raft.md.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "decree.dev",
@@ -42,9 +43,9 @@ use status::ConsensusGroupStatus;
         .message("ingest.topic and publish.topic must differ, or every decision would be ingested again as a proposal")
 )]
 pub struct ConsensusGroupSpec {
-    /// Desired number of voting members: 1, 3, 5 or 7. The group has fewer while there are not enough agents.
-    /// Additional agents are learners, which can replace a voter. Even numbers are rejected because they add
-    /// no fault tolerance. Default: 3.
+    /// Desired number of voting members: 1, 3, 5 or 7. Three tolerate the loss of one, and five the loss of
+    /// two. The group has fewer while there are not enough agents. Additional agents are learners, which can
+    /// replace a voter. Even numbers are rejected because they add no fault tolerance. Default: 3.
     #[serde(default = "default_voters")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self % 2 == 1")
@@ -57,8 +58,9 @@ pub struct ConsensusGroupSpec {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('300ms') && duration(self) <= duration('1m')")
         .message("electionTimeout must use the units ms, s, m or h, and be from 300ms to 1m, for example 1s"))]
     pub election_timeout: Duration,
-    /// Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to
-    /// 20s, and at most a third of `electionTimeout`. Default: 100ms.
+    /// Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to 20s,
+    /// and at most a third of `electionTimeout`, so that one late heartbeat cannot depose the leader. Default:
+    /// 100ms.
     #[serde(default = "default_heartbeat_interval")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('20ms') && duration(self) <= duration('20s')")
@@ -68,22 +70,22 @@ pub struct ConsensusGroupSpec {
     /// When a command is acknowledged and applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
-    /// Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Uses the
-    /// engine's `spec.kafka`. Default: disabled.
+    /// Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Requires the
+    /// engine's `spec.kafka`. Default: disabled. See docs/how-to/kafka-with-raft.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingest: Option<Ingest>,
-    /// Publishes every log entry to a Kafka topic, in order. Uses the engine's `spec.kafka`. Default:
+    /// Publishes every log entry to a Kafka topic, in order. Requires the engine's `spec.kafka`. Default:
     /// disabled, unless `durability` is Published.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publish: Option<Publish>,
 }
 
 /// When a command is acknowledged and applied. Quorum: once a majority of voters has it on disk. Published:
-/// once it is also on the decisions topic. The value is fixed when the group bootstraps and is shown in
-/// `status.genesis`; a later change is reported but not applied. Default: Published if `publish` is set with
-/// the ExactlyOnce guarantee and all members use ephemeral storage, otherwise Quorum. Setting only the
-/// engine's `spec.kafka` does not select Published, because Published blocks writes while Kafka is
-/// unavailable.
+/// once it is also on the decisions topic, which requires the engine's `spec.kafka`. The value is fixed when
+/// the group bootstraps and is shown in `status.genesis`; a later change is reported but not applied. Default:
+/// Published if `publish` is set with the ExactlyOnce guarantee and all members use ephemeral storage,
+/// otherwise Quorum. Setting only the engine's `spec.kafka` does not select Published, because Published blocks
+/// writes while Kafka is unavailable. See docs/guarantees.md#durability.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Durability {
     /// Once a majority of voters has the command on disk.
@@ -99,8 +101,8 @@ pub enum Durability {
 pub struct Ingest {
     /// Name of the proposals topic, created with one partition if missing. Every record becomes a command, so
     /// anyone who can write to the topic can propose. Records that expire before they are ingested are lost;
-    /// retention is one week unless you set `retention.ms` on the topic. Default:
-    /// `decree.NAMESPACE.ENGINE.proposals`.
+    /// retention is one week unless you set `retention.ms` on the topic. Must differ from `publish.topic`.
+    /// Default: `decree.NAMESPACE.ENGINE.proposals`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249), pattern(r"^[a-zA-Z0-9._-]+$"))]
     pub topic: Option<String>,

@@ -47,24 +47,32 @@ pub struct Agent {
     /// log and apply from that position. Default: Outcome.
     #[serde(default)]
     pub digest: Digest,
-    /// How the application's state is captured for `spec.snapshots`. Default: the commands themselves are
-    /// stored and replayed; see `replicate.rules[].compact`.
+    /// How the application's state is captured for snapshots. Requires `spec.snapshots`, and exactly one of
+    /// `http` and `volume`. Default: the commands themselves are stored and replayed; see
+    /// `replicate.rules[].compact`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,
-    /// How a new revision of the application takes over. Default: it replays earlier commands.
+    /// How a new revision of the application takes over. Default: it replays earlier commands. See
+    /// docs/how-to/rollouts.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// Limits the commands that the class receives. It always receives those of its own clients, and the events of
-    /// subscriptions to it. Changes are recorded in the log and apply from that position. Default: every command.
+    /// Limits the commands that the class receives. It always receives those of its own clients, and the events
+    /// of subscriptions to it. Any other command, including one from a Kafka producer, must match `types` or
+    /// `rules`. Changes are recorded in the log and apply from that position. Default: every command.
+    ///
+    /// A class knows only the IDs of the commands that it has received, and reports others as `unknown`. If a
+    /// client sends a command to another class and retries it at this one, this class applies it once, and the
+    /// others ignore it as a duplicate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receive: Option<Receive>,
-    /// Beginning: the class applies the whole log. Now: it starts empty at the position where it is added. A class
-    /// that you add to an existing engine requires Now. Cannot be changed. Default: Beginning.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// Where in the log the class starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<StartAt>,
-    /// What the application may use under `spec.restrictLocalApi`, besides the status, barriers, counters, sets and
-    /// upstreams. Commands: propose and look up commands, without `authorize`. Decisions: stream the whole log.
-    /// Default: Commands with `apply`, and neither with `replicate`.
+    /// Requires `spec.restrictLocalApi`. Lists what the application may use without a token, besides the
+    /// status, barriers, counters, sets and upstreams. Commands: propose and look up commands, without
+    /// `authorize`. Decisions: stream the whole log. Default: Commands with `apply`, and neither with
+    /// `replicate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 8))]
     pub local_api: Option<Vec<LocalRoutes>>,
@@ -164,15 +172,16 @@ pub struct App {
     #[serde(default = "default_max_attempts")]
     #[schemars(range(min = 1, max = 1000))]
     pub max_attempts: i32,
-    /// What to do with a poison command, one that has exhausted `maxAttempts`. Halt: agents wait until you
-    /// fix the application or skip the command with the annotation `decree.dev/skip`. Skip: the command is
-    /// skipped automatically once it has halted every live agent of the class, unless any agent has ever
-    /// advanced past it. Skip also applies to a command that all of them refuse with 408 or 429 for longer than
-    /// `overdueAfter`. Default: Halt.
+    /// What to do with a poison command, one that has exhausted `maxAttempts`. Halt: agents wait until you fix
+    /// the application or skip the command with the annotation `decree.dev/skip`. Skip: the command is skipped
+    /// automatically once it has halted every live agent of the class, unless any agent has ever advanced past
+    /// it. Skip also applies to a command that all of them refuse with 408 or 429 for longer than
+    /// `overdueAfter`. Default: Halt. See docs/guarantees.md#poison-commands.
     #[serde(default)]
     pub on_poison: OnPoison,
-    /// Compares the application's whole state across agents, also while they are idle, to detect lost state and writes
-    /// that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`. Default: no check.
+    /// Compares the application's whole state across agents, also while they are idle, to detect lost state and
+    /// writes that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`.
+    /// Default: no check. See docs/how-to/state-checks.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_check: Option<StateCheck>,
     /// Up to 32 JSON pointers to fields of the state that `stateCheck` leaves out, such as `/runs/*/duration`. A segment
@@ -181,13 +190,14 @@ pub struct App {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 256), pattern(r"^/")))]
     pub state_check_ignore: Vec<String>,
-    /// What to do when agents diverge. Report: set the `Diverged` condition. Rebuild: also evict each agent that
-    /// differs from a majority of its class, so that it is rebuilt from the log. Default: Report.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// What to do when agents diverge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_divergence: Option<OnDivergence>,
-    /// Injects a hook into a Python, Node or Java application. While the application handles a command, its clock is
-    /// then the command's log time, and its random numbers are the same in every replica. It applies from a position in
-    /// the log, once every pod of the class has been recreated with the hook. Default: no hook.
+    /// Injects a hook into a Python, Node or Java application. While the application handles a command, its
+    /// clock is then the command's log time, and its random numbers are the same in every replica. It applies
+    /// from a position in the log, once every pod of the class has been recreated with the hook. Default: no
+    /// hook. See docs/how-to/deterministic.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deterministic: Option<Deterministic>,
     /// Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers are not
@@ -241,7 +251,9 @@ pub enum OnPoison {
     Skip,
 }
 
-/// Policy for agents that have diverged.
+/// What to do when agents diverge. Report: set the `Diverged` condition. Rebuild: also evict each agent whose
+/// digest or state differs from that of a majority of its class, so that it is rebuilt from the log. Default:
+/// Report.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnDivergence {
     /// Only report it.
@@ -301,7 +313,8 @@ pub struct Health {
 #[serde(rename_all = "camelCase")]
 pub struct Replicate {
     /// Rules that select the requests that change application state, 1 to 32. Matching requests become
-    /// commands. All others are proxied to the local application.
+    /// commands. All others are proxied to the local application. See
+    /// docs/reference/http-api.md#which-requests-are-replicated.
     #[schemars(length(min = 1, max = 32))]
     pub rules: Vec<crate::engine::agents::Rule>, // full path: the derive imports its own `Rule`
     /// Read consistency for requests that match no rule. Local: proxied immediately, so the response may be
@@ -318,7 +331,9 @@ pub struct Replicate {
     /// `IsolationMissing` condition reports this. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolate: bool,
-    /// Checks the client's credentials before a request is ordered. Default: every request is ordered.
+    /// Checks the client's credentials before a request is ordered. Set exactly one of `path` and `url`, which
+    /// name a forward-auth endpoint, and `jwt`. Default: every request is ordered. See
+    /// docs/reference/http-api.md#authorization.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorize: Option<Authorize>,
     /// The largest body of a replicated request, for example `4Mi`. At most 16Mi. The topics' record limit and
@@ -330,15 +345,16 @@ pub struct Replicate {
     /// application does not. Default: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_forms: Option<bool>,
-    /// Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with each
-    /// command and delivered to the application. The log and its snapshots then hold these credentials. Default:
-    /// `Authorization` and `Cookie` are dropped.
+    /// Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with
+    /// each command and delivered to the application. The log and its snapshots then hold these credentials.
+    /// Headers that the sidecar always drops, and those in `authorize.identityHeaders`, cannot be listed.
+    /// Default: `Authorization` and `Cookie` are dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
     pub store_headers: Vec<String>,
-    /// Maximum number of commands with different keys that are applied at the same time. Set it if and only if a rule
-    /// has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128. Default: one command
-    /// at a time.
+    /// Maximum number of commands with different keys that are applied at the same time. Set it if and only if
+    /// a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128.
+    /// Default: one command at a time. See docs/how-to/concurrency.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 128))]
     pub concurrency: Option<i32>,
@@ -366,15 +382,16 @@ pub struct Rule {
         validation = Rule::new("!self.contains('|') && !self.contains('[') && !self.contains('\\\\')")
         .message("pathPrefix is not a regular expression. Write one rule for each alternative, and use * for a variable segment, for example /v1/*/items"))]
     pub path_prefix: String,
-    /// Declares that matching requests are safe to deliver twice, even if the first delivery takes effect
-    /// late, after subsequent requests. When a delivery is in doubt, the sidecar then retries it instead of
-    /// restarting and rebuilding the application. Changes are recorded in the log and apply from that
-    /// position. Default: false.
+    /// Declares that matching requests are safe to deliver twice, even if the first delivery takes effect late,
+    /// after subsequent requests. When a delivery is in doubt, the sidecar then retries it instead of
+    /// restarting and rebuilding the application. Changes are recorded in the log and apply from that position.
+    /// Default: false. See docs/guarantees.md#idempotent-commands.
     #[serde(default)]
     pub idempotent: bool,
-    /// Declares that a successful PUT replaces its resource and that unrelated paths are independent.
-    /// Snapshots then drop a PUT that a later one has overwritten, if only such PUTs lie between the two. Has no
-    /// effect without `spec.snapshots`. Default: false.
+    /// Declares that a successful PUT replaces its resource and that unrelated paths are independent. Snapshots
+    /// then drop a PUT that a later one has overwritten, if only such PUTs lie between the two. Requires PUT in
+    /// `methods`, and cannot be combined with the class's `snapshot`. Has no effect without `spec.snapshots`.
+    /// Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compact: bool,
     /// Statuses that are ordinary results of matching requests, such as 429 for an exhausted quota. By default,
@@ -383,8 +400,8 @@ pub struct Rule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(range(min = 400, max = 599)))]
     pub final_statuses: Vec<i32>,
-    /// Overrides the class's `digest` for matching requests. Changes are recorded in the log and apply from that
-    /// position.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// Overrides the class's `digest` for matching requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
     /// Up to 32 JSON pointers to fields of the response that the digest leaves out, such as `/elapsed`. A segment `*`
@@ -392,18 +409,20 @@ pub struct Rule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 256), pattern(r"^/")))]
     pub digest_ignore: Vec<String>,
-    /// Up to 16 kinds of matching requests that only read, and are proxied instead of ordered. A request that cannot
-    /// be parsed or is ambiguous is ordered.
+    /// Up to 16 kinds of matching requests that only read, and are proxied instead of ordered. A request that
+    /// cannot be parsed or is ambiguous is ordered. See docs/reference/http-api.md#exceptions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub except: Vec<Exception>,
-    /// Up to 16 values that are put into the JSON body of a matching request before it is ordered.
+    /// Up to 16 values that are put into the JSON body of a matching request before it is ordered. Each needs
+    /// either `generate` or `upstream`. See docs/how-to/enrich.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub enrich: Vec<Enrichment>,
-    /// Declares that matching requests with different keys share no state, not even a counter, and says where the key
-    /// is. Requires `concurrency`. The first matching rule decides. Changes are recorded in the log and apply from that
-    /// position. Default: no key, so each matching request runs alone.
+    /// Declares that matching requests with different keys share no state, not even a counter, and says where
+    /// the key is. Requires `concurrency`. Each wildcard in `pathPrefix` must stand for one whole segment. The
+    /// first matching rule decides. Changes are recorded in the log and apply from that position. Default: no
+    /// key, so each matching request runs alone. See docs/reference/keys.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<RuleKey>,
 }
@@ -518,12 +537,12 @@ pub struct Apply {
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Batch {
-    /// Maximum number of commands in one request. Default: 100.
+    /// Maximum number of commands in one request. Range: 1 to 500. Default: 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 500))]
     pub max_commands: Option<i32>,
-    /// Maximum total size of their payloads before encoding, for example `64Ki`. A larger command is delivered
-    /// alone. At most 1Mi. Default: 256Ki.
+    /// Maximum total size of the payloads in one request before encoding, for example `64Ki`. A larger command
+    /// is delivered alone. At most 1Mi. Default: 256Ki.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<Quantity>,
 }
@@ -531,7 +550,9 @@ pub struct Batch {
 // `Quantity` is a string, but does not derive `Eq`.
 impl Eq for Batch {}
 
-/// The part of each outcome that the digest covers.
+/// The part of each response that is compared across agents: Outcome (status code and body), Status (status
+/// code only) or None (no comparison). A rule's value overrides the class's `digest` for matching requests.
+/// Changes are recorded in the log and apply from that position.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Digest {
     /// Status code and body.

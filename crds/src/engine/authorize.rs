@@ -63,8 +63,9 @@ pub struct Jwt {
     /// matches any suffix.
     #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 512)))]
     pub subjects: Vec<String>,
-    /// The exact `iss` claim. Default: the issuer of this cluster's ServiceAccount tokens, whose keys come from the
-    /// API server.
+    /// The exact `iss` claim. Default: the issuer of this cluster's ServiceAccount tokens, whose keys come from
+    /// the API server. If you add `jwt` without an issuer, existing pods with `automountServiceAccountToken:
+    /// false` refuse writes until you restart them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub issuer: Option<String>,

@@ -40,13 +40,13 @@ fn default_aggregate_every() -> Duration {
 /// Connection settings for Redis.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redis {
-    /// `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS. The port and the database are optional. With
-    /// `sentinel`, the address is that of a Sentinel.
+    /// `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS. The port and the database are optional, and
+    /// credentials are not allowed. With `sentinel`, the address is that of a Sentinel.
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new("self.matches('^rediss?://[^/@?# ]+(/[0-9]*)?$')")
         .message("conflictFree.redis.url must be redis://HOST[:PORT][/DATABASE] or rediss://..., without credentials. Put the password in conflictFree.redis.secret."))]
     pub url: String,
-    /// The Secret with the password. Default: no authentication.
+    /// The Secret with the password and, for an ACL user, the key `username`. Default: no authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<LoginSecret>,
     /// Certificates for a `rediss://` URL.
@@ -96,8 +96,8 @@ pub struct Counter {
     /// The name in `/v1/counters/{name}`.
     #[schemars(length(min = 1, max = 128), pattern(r"^[-._:a-zA-Z0-9]+$"))]
     pub name: String,
-    /// The Redis hash that holds the counter, with one field per writer. Default:
-    /// `decree:NAMESPACE:ENGINE:counter:NAME`.
+    /// The Redis hash that holds the counter, with one field per writer. Must be unique across counters.
+    /// Default: `decree:NAMESPACE:ENGINE:counter:NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     pub key: Option<String>,

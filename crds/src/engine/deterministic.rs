@@ -13,10 +13,11 @@ use super::receive::ReceiveRule;
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
-    /// The rules that derive a command's values: 2, 4 or 5. From 4 on, values do not depend on one-time work, short
-    /// waits or the order in which parallel work finishes. Below 5, signatures can reveal their key. Changes are
-    /// recorded in the log and apply from that position. Default: the one that the class has in the log, or else the
-    /// newest of the log's protocol level.
+    /// The rules that derive a command's values: 2, 4 or 5. From 4 on, values do not depend on one-time work,
+    /// short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
+    /// Changes are recorded in the log and apply from that position. Default: the one that the class has in the
+    /// log, or else the newest of the log's protocol level. A new log gets 5. See
+    /// docs/how-to/upgrade.md#generators.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 2, max = 5))]
     pub generator: Option<i32>,

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Enrichment {
-    /// JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
-    /// Missing parent objects are created.
+    /// JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the
+    /// client. Missing parent objects are created. The pointers of one list must not overlap.
     #[schemars(length(min = 1, max = 256), pattern(r"^/"))]
     pub into: String,
+    // `kubectl explain` shows the enum's doc comment instead of this one.
     /// A value that the sidecar generates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generate: Option<Generate>,
@@ -30,7 +31,8 @@ pub struct Enrichment {
     pub default_json: Option<String>,
 }
 
-/// A kind of generated value.
+/// A value that the sidecar generates. UUID: a random UUID. Time: the receiving sidecar's clock, in RFC 3339
+/// format.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Generate {

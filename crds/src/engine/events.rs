@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
         .message("events.topic cannot be changed, because events could be repeated or lost meanwhile. Remove spec.events, wait for the agents to see that, and add it again.")
 )]
 pub struct Events {
-    /// Name of the events topic on the brokers in `spec.kafka`, at most 241 characters. The operator creates it, and
-    /// a second topic with the suffix `.cursors`. Default: `decree.NAMESPACE.NAME.events`.
+    /// Name of the events topic on the brokers in `spec.kafka`, at most 241 characters. The operator creates
+    /// it, and a second topic with the suffix `.cursors`. Cannot be changed while `events` is set. Default:
+    /// `decree.NAMESPACE.NAME.events`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 241), pattern(r"^[a-zA-Z0-9._-]+$"))]
     pub topic: Option<String>,

@@ -25,9 +25,9 @@ pub struct FailureDetection {
     /// Limits evictions of agents that need a new pod.
     #[serde(default)]
     pub restart: Restart,
-    /// An agent whose lag is above this value is not ready while at least half of its class keeps up. The operator
-    /// evicts it if the lag is not shrinking. Range: 1s to 24h, or 0s to turn both off. Default: 5s with
-    /// `spec.snapshots`, otherwise off.
+    /// An agent whose lag is above this value is not ready while at least half of its class keeps up. The
+    /// operator evicts it if the lag is not shrinking. Range: 1s to 24h, or 0s to turn both off. Default: 5s
+    /// with `spec.snapshots`, otherwise off. See docs/concepts.md#readiness-on-lag.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && (duration(self) == duration('0s') || (duration(self) >= duration('1s') && duration(self) <= duration('24h')))")

@@ -17,13 +17,17 @@ use super::tls::ClientTls;
 )]
 #[non_exhaustive]
 pub struct Import {
-    /// The position at which this engine's own log starts. It must be at least the number that `decree export` prints,
-    /// so that positions never go back. `decree import` sets it if it is missing. Cannot be changed once it is set.
-    /// Range: 1 to 4503599627370496.
+    /// The position at which this engine's own log starts. It must be at least the number that `decree export`
+    /// prints, so that positions never go back. Required with `s3`. Otherwise `decree import` sets it if it is
+    /// missing, and a Raft group does not start before then. Range: 1 to 4503599627370496.
+    ///
+    /// It cannot be changed once it is set. Keep it, also if you recreate the engine. On Kafka and Pulsar, an
+    /// entry's position is its offset plus this number.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4_503_599_627_370_496_i64))]
     pub first_position: Option<i64>,
-    /// The export as an object in S3, which the sidecars download. Can be removed once the import is complete.
+    /// The export as an object in S3, which the sidecars download. Once the import is complete, you can remove
+    /// this field. Do so before you delete its Secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Object>,
 }
@@ -45,7 +49,7 @@ pub struct S3Object {
     /// Name of the bucket, without `s3://` or a path.
     #[schemars(length(min = 1, max = 255), pattern(r"^[a-zA-Z0-9][-._a-zA-Z0-9]*$"))]
     pub bucket: String,
-    /// The object's key, for example `backups/policy.decree`.
+    /// The object's key, for example `backups/policy.decree`. No segment may be empty, `.` or `..`.
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("!self.matches('(^|/)[.]{0,2}(/|$)')")
         .message("import.s3.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end."))]

@@ -31,8 +31,8 @@ pub struct Kafka {
             .message("each entry of bootstrapServers must be one host:port without a scheme, for example kafka-0.kafka:9092")
     )]
     pub bootstrap_servers: Vec<String>,
-    /// Enables TLS for the agents' broker connections. Broker host names are always verified. Default: no
-    /// TLS.
+    /// Enables TLS for the agents' broker connections. `tls: {}` is enough for a public CA. Broker host names
+    /// are always verified. Default: no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
     /// SASL credentials for the agents. Default: agents connect anonymously, or as the subject of their
@@ -52,10 +52,11 @@ pub struct Kafka {
     /// Settings for the log topic. Only for the Kafka backend: not allowed with `consensusGroup`.
     #[serde(default)]
     pub topic: Topic,
-    /// What happens to the topics when the engine is deleted. Retain: they are kept, and a new engine with
-    /// the same name resumes from them. Delete: a log topic that this engine created is deleted, along with
-    /// its heartbeats topic and consumer groups. The operator retries for two minutes and then leaves them in
-    /// place. Delete cannot be combined with `topic.adopt`. Default: Retain.
+    /// What happens to the topics when the engine is deleted. Retain: they are kept, and a new engine with the
+    /// same name resumes from them. Delete: a log topic that this engine created is deleted, along with its
+    /// heartbeats topic and consumer groups. The operator retries for two minutes and then leaves them in
+    /// place. Delete cannot be combined with `topic.adopt`. Default: Retain. See
+    /// docs/reference/lifecycle.md#deletion.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
 }
@@ -134,7 +135,7 @@ pub struct Sasl {
     /// Other names for the keys of `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_keys: Option<PasswordKeys>,
-    /// The OpenID Connect provider, with the mechanism OAUTHBEARER.
+    /// The OpenID Connect provider. Required with the mechanism OAUTHBEARER.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oauth: Option<OAuth>,
 }
@@ -158,7 +159,8 @@ pub struct OAuth {
     /// bundle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_secret: Option<SecretKey>,
-    /// SASL extensions that are sent to the brokers with the token. Names consist of letters.
+    /// SASL extensions that are sent to the brokers with the token, such as Confluent Cloud's `logicalCluster`
+    /// and `identityPoolId`. Names consist of letters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extensions: BTreeMap<String, String>,
 }
@@ -224,19 +226,27 @@ fn default_ca_key() -> String {
         .message("kafka.topic.name is immutable, because the agents' state is derived from the existing log. Create a new DecisionEngine to use a different topic.")
 )]
 pub struct Topic {
-    /// Name of the log topic, at most 237 characters. Immutable. Default: `decree.NAMESPACE.NAME`.
+    /// Name of the log topic, at most 237 characters. Must not end in `.heartbeats`. Immutable. Default:
+    /// `decree.NAMESPACE.NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 237), pattern(r"^[a-zA-Z0-9._-]+$"))]
     pub name: Option<String>,
     /// Allows the engine to adopt an existing topic that belongs to no engine. The topic must have one
-    /// partition. Its records become commands, and the operator applies the settings that a log requires.
-    /// Also allows adopting the log of an engine with the same namespace and name in another Kubernetes
-    /// cluster; that engine and all its agents must be permanently gone. Default: false.
+    /// partition. Its records become commands, and the operator applies the settings that a log requires. Also
+    /// allows adopting the log of an engine with the same namespace and name in another Kubernetes cluster;
+    /// that engine and all its agents must be permanently gone. Default: false. See
+    /// docs/reference/lifecycle.md#existing-topics.
     #[serde(default)]
     pub adopt: bool,
-    /// Additional Kafka topic settings as strings or integers, at most 64. Decree manages `cleanup.policy`,
-    /// `retention.ms`, `retention.bytes`, `unclean.leader.election.enable` and `message.timestamp.type`, so these
-    /// are not allowed.
+    /// Additional Kafka topic settings as strings or integers, at most 64. `cleanup.policy`, `retention.ms`,
+    /// `retention.bytes`, `unclean.leader.election.enable` and `message.timestamp.type` are not allowed,
+    /// because other values than Decree's could lose or reorder entries.
+    ///
+    /// `min.insync.replicas` must be from 1 to `replicationFactor`, because a higher value would fail every
+    /// write.
+    ///
+    /// `max.message.bytes` must be from 1048576 to 16777216, because agents batch small commands up to 1 MiB,
+    /// and void those above 16 MiB. If you raise `replicate.maxBodySize`, the minimum is that size plus 64 KiB.
     #[serde(
         default,
         skip_serializing_if = "BTreeMap::is_empty",

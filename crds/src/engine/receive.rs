@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Receive {
-    /// CloudEvents types, at most 32. Scheduled commands have the type dev.decree.schedule, and totals have
-    /// dev.decree.totals.
+    /// Exact CloudEvents types, at most 32. Decree's own are `dev.decree.schedule` for a scheduled command,
+    /// `dev.decree.totals` for totals, `dev.decree.http` for a replicated request, and `dev.decree.command` for
+    /// a command without a type.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 128)))]
     pub types: Vec<String>,
@@ -35,7 +36,9 @@ pub struct ReceiveRule {
     pub path_prefix: String,
 }
 
-/// Where in the log a class starts.
+/// Where in the log a class starts. Beginning: the class applies the whole log. Now: it starts empty at the
+/// position where it is added. A class that you add to an existing engine requires Now. Cannot be changed.
+/// Default: Beginning. See docs/reference/lifecycle.md#add-a-class.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum StartAt {

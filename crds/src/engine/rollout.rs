@@ -14,14 +14,14 @@ pub struct Rollout {
     /// snapshot, from which the new revision continues. Handover requires `snapshot`. Default: Replay.
     #[serde(default)]
     pub strategy: Strategy,
-    /// With Handover, the revision that should be active: the value of its pods' annotation `decree.dev/revision`.
+    /// With Handover, the revision that should be active: the value of its pods' annotation
+    /// `decree.dev/revision`. Required unless one Deployment or StatefulSet owns all pods of the class.
     /// Default: the revision that the class's Deployment or StatefulSet is rolling out.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[!-~]+$"))]
     pub revision: Option<String>,
-    /// EachPod: every pod of a new engine starts with an empty state. FirstPod: one pod starts, and the others restore
-    /// its snapshot. Use it if the application creates secrets, seed rows or timestamps at its first start. It requires
-    /// `snapshot`, and has an effect only when the engine is created. Default: EachPod.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// Where the pods of a new engine get their state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initial_state: Option<InitialState>,
     /// How long commands may wait for a handover, a resync or the first pod's start before that attempt is aborted.
@@ -44,7 +44,10 @@ pub enum Strategy {
     Handover,
 }
 
-/// Where the state of a new engine's pods comes from.
+/// Where the pods of a new engine get their state. EachPod: every pod starts with an empty state. FirstPod: one
+/// pod starts, and the others restore its snapshot. Use it if the application creates secrets, seed rows or
+/// timestamps at its first start. FirstPod requires the class's `snapshot`, cannot be combined with `startAt:
+/// Now`, and has an effect only when the engine is created. Default: EachPod.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum InitialState {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Schedule {
-    /// A DNS label that names the schedule in its commands' IDs.
+    /// A DNS label that names the schedule in its commands' IDs. Must be unique in the engine.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
     /// The due times, as a cron expression such as `*/5 * * * *`. With six fields, the seconds come first.

@@ -13,7 +13,8 @@ pub struct Sidecar {
     #[schemars(length(max = 512))]
     pub image: Option<String>,
     /// Resource requests and limits of the sidecar. If unset or empty, the operator's defaults are used (Helm
-    /// value `sidecar.resources`).
+    /// value `sidecar.resources`). By default, the chart requests 20m CPU and 40Mi, and sets limits of 1 CPU
+    /// and 128Mi.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// Pod volume for the sidecar's state, which includes the log with the Raft backend. No other container

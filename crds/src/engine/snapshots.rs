@@ -13,7 +13,8 @@ use super::tls::ClientTls;
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Snapshots {
-    /// A snapshot is taken after this many commands. Minimum: 1. Default: 10000.
+    /// A snapshot is taken after this many commands. Void entries count too, as do read barriers on Kafka.
+    /// Minimum: 1. Default: 10000.
     #[serde(default = "default_every_commands")]
     #[schemars(range(min = 1))]
     pub every_commands: i64,
@@ -45,8 +46,8 @@ pub struct Snapshots {
     /// backend, because a Raft log is always purged. Default: false.
     #[serde(default)]
     pub trim_log: bool,
-    /// The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a
-    /// group keep snapshots on their own volumes.
+    /// The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a group
+    /// keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
 }

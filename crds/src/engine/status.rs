@@ -8,14 +8,16 @@ use serde::{Deserialize, Serialize};
 use super::rollout::RolloutStatus;
 use super::subscriptions::SubscriptionStatus;
 
-/// Observed state of an engine.
+/// Observed state of an engine. Positions and lag are refreshed at most every 30 seconds, so use the metrics
+/// for current values.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DecisionEngineStatus {
     /// The `metadata.generation` that this status reflects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree.
+    /// The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree. See
+    /// docs/troubleshooting.md.
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -45,8 +47,9 @@ pub struct DecisionEngineStatus {
     /// compared yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digests: Option<Digests>,
-    /// Attempt counts for commands that caused pod evictions. Stored here so that counting survives an
-    /// operator restart.
+    /// Attempt counts for commands that caused pod evictions. Stored here so that counting survives an operator
+    /// restart. Evictions for a command stop at `app.maxAttempts`. With `concurrency`, another command may have
+    /// caused the first crash, so they stop one attempt later, and not before the third.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<AttemptsStatus>,
     /// Skipped commands, at most 64. No agent applies them.
@@ -60,13 +63,16 @@ pub struct DecisionEngineStatus {
     /// is set and until it is removed, so that cleanup survives an operator restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broker_quota_pods: Vec<String>,
-    /// The newest snapshot of each class that has one, as last reported by the agents.
+    /// The newest snapshot of each class that has one, as last reported by the agents. `kubectl get -o wide`
+    /// shows the age of the first one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<SnapshotStatus>,
-    /// The revisions of each class that uses handovers, or has had one.
+    /// The revisions of each class that uses handovers, or has had a handover, a resync or a shared first
+    /// start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rollouts: Vec<RolloutStatus>,
-    /// The progress of each subscription, as last reported by the agents.
+    /// The progress of each subscription, as last reported by the agents. The counts can lag by about 30
+    /// seconds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subscriptions: Vec<SubscriptionStatus>,
 }

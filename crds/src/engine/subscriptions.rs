@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Subscription {
-    /// A DNS label. Changing it, `from.class` or `to.class` starts a new subscription and discards unsent events.
+    /// A DNS label that is unique in the engine. Changing it, `from.class` or `to.class` starts a new
+    /// subscription and discards unsent events.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
     /// The events to send. An event must match every filter that is set.
     pub from: Source,
-    /// Where to send them.
+    /// Where to send the events. Set exactly one of `upstream` and `class`.
     pub to: Destination,
     /// The number of unsent events at which the engine refuses writes with 429. Only with `to.upstream`. Default:
     /// 1000000.
@@ -78,12 +79,14 @@ pub struct Destination {
     /// Signs each request according to the Standard Webhooks specification. Only with `upstream`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_secret: Option<SigningSecret>,
-    /// How a request carries the event. Only with `upstream`. Default: `Binary`.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// How a request carries the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_mode: Option<ContentMode>,
 }
 
-/// The content modes of CloudEvents in HTTP.
+/// How a request carries the event. Binary: the attributes are `ce-` headers, and the body is the data.
+/// Structured: the body is the whole CloudEvent in JSON. Only with `upstream`. Default: Binary.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ContentMode {
@@ -100,8 +103,9 @@ pub struct SigningSecret {
     /// Name of a Secret in the engine's namespace.
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub name: String,
-    /// Key in the Secret. Its value is `whsec_` followed by the signing key in base64. During a rotation, list the old
-    /// and the new secret, separated by a space.
+    /// Key in the Secret. Its value is `whsec_` followed by the signing key in base64. During a rotation, list
+    /// the old and the new secret, separated by a space. It can hold up to four secrets, each of which adds a
+    /// signature.
     #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
     pub key: String,
 }
@@ -113,10 +117,10 @@ pub struct SigningSecret {
 pub struct SubscriptionStatus {
     /// Name of the subscription.
     pub name: String,
-    /// Number of events that it has appended to the log.
+    /// Number of events that the subscription has appended to the log.
     pub events: i64,
-    /// How many of them wait for the endpoint.
+    /// Number of events that wait for the endpoint.
     pub backlog: i64,
-    /// How many of them were passed over, and have not been sent again.
+    /// Number of events that were refused or skipped, and have not been sent again.
     pub refused: i64,
 }

@@ -28,8 +28,8 @@ pub struct Otlp {
     #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
         .message("telemetry.otlp.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], for example http://otel:4317"))]
     pub endpoint: String,
-    /// `grpc` or `http/protobuf`. Default: as `OTEL_EXPORTER_OTLP_PROTOCOL` specifies, or else `http/protobuf`
-    /// if the endpoint has port 4318 or a path, or else `grpc`.
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// The OTLP transport.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
     /// Headers to send with each export, such as an API key.
@@ -40,7 +40,8 @@ pub struct Otlp {
     pub tls: Option<ClientTls>,
 }
 
-/// An OTLP transport.
+/// The OTLP transport: `grpc` or `http/protobuf`. Default: the value of `OTEL_EXPORTER_OTLP_PROTOCOL`. Without
+/// that, it is `http/protobuf` if the endpoint has port 4318 or a path, and otherwise `grpc`.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Protocol {
     /// OTLP over gRPC.

@@ -16,7 +16,7 @@ pub struct Upstream {
     /// A DNS label that names the upstream in paths and metrics.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// The base URL, `http://` or `https://`, with an optional path.
+    /// The base URL, `http://` or `https://`, with an optional path, and without credentials or a query.
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
         .message("upstreams[].url must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query"))]
@@ -37,9 +37,9 @@ pub struct Upstream {
     /// Headers to add to each call, such as an API key. Neither the application nor the log sees them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Headers>,
-    /// Records the calls that an application makes while it applies a command. One agent makes each call, and every
-    /// replica and every replay gets its response from the log. Changes are recorded in the log and apply from that
-    /// position. Default: false.
+    /// Records the calls that an application makes while it applies a command. One agent makes each call, and
+    /// every replica and every replay gets its response from the log. Changes are recorded in the log and apply
+    /// from that position. Default: false. See docs/how-to/recorded-calls.md.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub record: bool,
     /// Connects to an `https://` URL through the sidecar's `HTTPS_PROXY`, unless `NO_PROXY` exempts the host. Set those

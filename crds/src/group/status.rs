@@ -5,15 +5,16 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Observed state of a group.
+/// Observed state of a group. Do not edit `genesis` or `members`. The operator needs them to tell a new group
+/// from one that lost its quorum.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsensusGroupStatus {
     /// The `metadata.generation` that this status reflects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus `Quorum` and other conditions
-    /// specific to Decree.
+    /// The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus `Quorum` and other conditions specific
+    /// to Decree. See docs/troubleshooting.md.
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -29,7 +30,7 @@ pub struct ConsensusGroupStatus {
     /// The leader's Raft term.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<i64>,
-    /// Last committed position.
+    /// Last committed position. It can lag by about 30 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub committed: Option<i64>,
     /// Healthy voters out of the desired number, for example `3/3`.
@@ -59,9 +60,10 @@ pub struct EngineStatus {
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GenesisStatus {
-    /// Incarnation (epoch ID) of the log.
+    /// Incarnation (epoch ID) of the log. Recovery from a lost quorum starts a new one.
     pub incarnation: String,
-    /// Base position. An entry's position is the base plus its Raft index.
+    /// Base position. An entry's position is the base plus its Raft index. The first epoch has 0, or the
+    /// engine's `import.firstPosition`.
     pub base: i64,
     /// ID of the member that bootstraps the group.
     pub first: String,

@@ -5,6 +5,8 @@
 mod charts;
 mod golden;
 mod injection;
+mod markdown;
+mod reference;
 mod released_paths;
 mod selection;
 mod webhook;
