@@ -18,6 +18,8 @@ mod export;
 mod init;
 mod inspect;
 mod log;
+#[cfg(all(test, not(decree_quickstart)))]
+mod reference;
 mod resync;
 mod status;
 mod ui;
@@ -28,9 +30,18 @@ use crate::client::source;
 use crate::dev;
 use crate::util::output;
 
-/// Runs an application replicated on this machine, and inspects Decree engines on Kubernetes.
+/// Runs an application replicated on this machine, and inspects Decree engines on Kubernetes
+///
+/// With `-o json`, a command prints one JSON object per line. Prompts and errors go to standard error. Control
+/// characters in users' text and programs' output are escaped, and programs' color codes are dropped.
+///
+/// An input file can be a pipe, `-` for standard input, or a gzip file. A command that must read such input
+/// twice copies it to `$TMPDIR`.
+///
+/// The commands that use a cluster reach its pods through port forwards, which network policies do not affect.
+/// For the permissions that they need, see docs/reference/cli-usage.md#permissions.
 #[derive(Debug, Parser)]
-#[command(name = "decree", version)]
+#[command(name = "decree", version, verbatim_doc_comment)]
 #[command(after_help = "Exit status: 0 on success, 1 on an error or a failed check, 2 on invalid arguments.")]
 struct Arguments {
     #[command(subcommand)]
@@ -39,43 +50,33 @@ struct Arguments {
     target: source::Target,
 }
 
+// The doc comment of each `Options` is the help of its subcommand, and its section of `docs/reference/cli.md`.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run copies of an application on this machine and keep them in sync
     Dev(Box<dev::Options>),
-    /// Deliver an export's history to a program, and report which outcomes differ
     Replay(Box<dev::replay::Options>),
-    /// Write a Kustomize directory that runs a Deployment as a production engine
     #[cfg(not(decree_quickstart))]
     Init(Box<init::Options>),
-    /// Check manifests without a cluster
     #[cfg(not(decree_quickstart))]
     Validate(validate::Options),
-    /// Show each agent's role, position, lag and digest
     Status(status::Options),
-    /// Print the commands in an engine's log
     Log(Box<log::Options>),
-    /// Show one command's request, calls, outcomes and events
     Explain(Box<explain::Options>),
-    /// List the subscriptions' waiting and refused events, and skip or resend them
     Events(Box<events::Options>),
-    /// Repair a diverged class by giving every pod the state of one
     Resync(Box<resync::Options>),
-    /// Serve a read-only web page with the engines and their commands
     Ui(ui::Options),
     #[cfg(not(decree_quickstart))]
     #[command(flatten)]
     Cluster(cluster::Command),
-    /// Write an engine's history, or an application's existing data, to a file
     #[cfg(not(decree_quickstart))]
     Export(Box<export::Options>),
-    /// Verify an export and show what it holds
     Inspect(inspect::Options),
-    /// Start a new engine from an export
     #[cfg(not(decree_quickstart))]
     Import(cluster::import::Options),
     /// Print a shell completion script
-    Completion { shell: clap_complete::Shell },
+    Completion {
+        shell: clap_complete::Shell,
+    },
     /// Started by `decree dev`
     #[command(subcommand, hide = true, name = dev::child::SUBCOMMAND)]
     Child(dev::child::Command),

@@ -17,13 +17,9 @@ use crate::client::cluster::{Cluster, Target};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Diagnose the installation and every engine, or those in one namespace
     Check(check::Options),
-    /// Skip the poison command at which agents have halted
     Skip(skip::Options),
-    /// Accept the data loss of a Raft group that lost its quorum
     Recover(recover::Options),
-    /// Take a snapshot now
     Snapshot(snapshot::Options),
 }
 

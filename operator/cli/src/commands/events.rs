@@ -12,8 +12,16 @@ use crate::util::output::{Output, excerpt, table};
 const NAME_LENGTH: usize = 48;
 const EXCERPT_LENGTH: usize = 120;
 
+/// List the subscriptions' waiting and refused events, and skip or resend them
+///
+/// It lists each subscription's first 20 waiting events and its refused ones, with the start of the endpoint's
+/// response. With `-o json`, it prints one array. It needs a running engine, so it cannot read an export.
+///
+/// An action returns once it is in the log, and the sending agent carries it out within about a second. See
+/// docs/how-to/subscriptions.md#skip-resend-or-resume.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("action").args(["skip", "resend", "resume"]))]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name [default: the `decree dev` in this directory]
     #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
@@ -23,10 +31,10 @@ pub(crate) struct Options {
     /// Only this subscription. An action needs it, unless the engine has only one
     #[arg(short, long, value_name = "NAME", value_parser = object_name::name)]
     subscription: Option<String>,
-    /// Pass over the next event, which has this number. It is then listed as refused
+    /// Skip the first waiting event, which must have this number. It is then listed as refused
     #[arg(long, value_name = "EVENT")]
     skip: Option<u64>,
-    /// Send refused events again: `all`, or their numbers with commas between them
+    /// Send refused events again: `all`, or up to 100 numbers with commas between them
     #[arg(long, value_name = "EVENTS", value_parser = events_to_resend)]
     resend: Option<String>,
     /// Call the endpoint again after a stop, or without waiting for the next retry

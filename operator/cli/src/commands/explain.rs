@@ -20,8 +20,23 @@ Examples:
   decree explain 20412
   decree explain --export payments.decree pay-4711 -- python app.py";
 
+/// Show one command's request, calls, outcomes and events
+///
+/// A number such as `42` means position 42. If the log has no such position, it means the ID `42`. An export
+/// has no responses, unless you replay it to a program. See docs/how-to/explain.md.
+///
+/// `-o json` prints the local API's `Story`, with these further fields:
+///
+/// - `responses[].class` and `.agents`: a class, and each `agent` with its `response` or the reason why that is
+///   `missing`.
+/// - `responses[].agreement`: `equal`, `diverged` or `unknown`. Whatever the digest ignores is not compared. If
+///   the responses are no longer stored whole, equal digests after the command count as `equal`.
+/// - `responses[].differences`: up to 20 places in which the responses differ.
+/// - `replayed`: after a replay, the `class` and its `response`. That is `null` if the program did not receive
+///   the command.
 #[derive(Debug, clap::Args)]
 #[command(override_usage = USAGE, after_help = AFTER_HELP)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The command's ID or position. On a cluster, the DecisionEngine's name comes before it
     #[arg(value_name = "ID|POSITION")]

@@ -13,7 +13,19 @@ use crate::util::progress::Progress;
 /// The number of characters shown of a value, which comes from the file.
 const VALUE_LENGTH: usize = 200;
 
+/// Verify an export and show what it holds
+///
+/// It prints the export's engine, last position, snapshots and `spec.import.firstPosition`, as `decree export`
+/// does on standard error. `Classes` lists the classes at the export's end, and `Commands` counts the commands
+/// after its oldest snapshot. It fails if the file is truncated, damaged, malformed or from a newer version.
+///
+/// With handovers, each `Revision` line has the positions that one revision applied, and `Active revision` is
+/// the one at the export's end. In JSON, `revisions.CLASS` has `applied`, `active` and `crossedHandover`. Its
+/// `crossed` lists each `position` at which a replay misses a `change` of the state: `firstStart`, `handover`
+/// or `resync`. A snapshot with `initial` is the state in which its class began. See
+/// docs/how-to/backup.md#restore-after-a-handover.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The export, or - for standard input
     file: PathBuf,

@@ -31,7 +31,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_GAP: u64 = 5000;
 const ID_LENGTH: usize = 64;
 
+/// Print the commands in an engine's log
+///
+/// Each line has a command's position, log time, ID and request, with 200 characters of its body. `-o json`
+/// prints whole entries, as the local API's `GET /v1/decisions` does. A retried command can appear twice,
+/// although it is applied once.
+///
+/// A command must match every filter. `--all` takes no filters, and `--follow` takes neither `--until` nor
+/// `--status`. For the accepted times, see docs/reference/cli-usage.md#times.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name [default: the `decree dev` in this directory]
     #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
@@ -42,9 +51,13 @@ pub(crate) struct Options {
     #[arg(long, value_name = "POSITION")]
     from: Option<u64>,
     /// Keep printing new commands
+    ///
+    /// It switches to another pod if necessary.
     #[arg(short, long, conflicts_with = "export")]
     follow: bool,
     /// Also print Decree's own entries
+    ///
+    /// These are control entries, the progress of subscriptions, and each step of a handover.
     #[arg(long)]
     all: bool,
     #[command(flatten)]

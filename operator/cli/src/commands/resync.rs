@@ -17,7 +17,16 @@ use crate::util::output::Output;
 use preview::Preview;
 use progress::Attempt;
 
+/// Repair a diverged class by giving every pod the state of one
+///
+/// It shows what differs, and asks for confirmation. It then makes the request with an annotation that Flux
+/// preserves, and waits for the result. If the resync fails, it withdraws the request and exits with 1. It
+/// needs a running engine, so it cannot read an export. See docs/how-to/resync.md.
+///
+/// `-o json` prints the annotation's value as `request`, the `pods`, the `verifier`, every `contradicted`
+/// response, and the resync's `position`.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name [default: the `decree dev` in this directory]
     #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
@@ -26,6 +35,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "POD")]
     from: String,
     /// Wait for the next release, and hand this pod's state to it. The default while a rollout is pending
+    ///
+    /// The command returns at once, unless a rollout is pending.
     #[arg(long)]
     with_release: bool,
     /// Only show what differs, and the annotation's value

@@ -23,7 +23,23 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const DIGEST_LENGTH: usize = 12;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
+/// Show each agent's role, position, lag and digest
+///
+/// `LAG` counts the unprocessed entries, and gives the age of the oldest. Under load, the agents are at
+/// different positions, so their digests differ even if they agree. Rely on the first line, where the operator
+/// has compared them at equal positions.
+///
+/// `Restorable from` is the time from which `decree export --until` accepts every moment. It is `unknown` while
+/// a class cannot list its snapshots, or has no usable one. An export can still be refused if commands precede
+/// the log's first settings, or if the snapshot of the last handover or resync is lost. The error then says
+/// what to do.
+///
+/// Further lines cover imports, read-only mode, subscriptions, handovers and resyncs. With handovers, the
+/// column `REVISION` (`rollout` in JSON) marks each agent as `Active`, `Standby`, `Incoming` or `Retired`.
+///
+/// An export has no agents, so with `--export` this command prints what `decree inspect` does.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name [default: the `decree dev` in this directory]
     #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
@@ -31,6 +47,8 @@ pub(crate) struct Options {
     #[command(flatten)]
     source: source::Options,
     /// Print the status again whenever it changes
+    ///
+    /// It polls every two seconds.
     #[arg(short, long, conflicts_with = "export")]
     watch: bool,
     #[command(flatten)]

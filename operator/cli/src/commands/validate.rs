@@ -18,12 +18,30 @@ use crate::util::output::Output;
 
 const SHOWN_DUE_TIMES: usize = 3;
 
+/// Check manifests without a cluster
+///
+/// It checks engines and groups against the CRDs and the operator's validation. It fails on unknown fields, or
+/// if it finds neither kind. It cannot check immutable fields or Secrets.
+///
+/// It also shows the next three times of each schedule, which are `schedules[].next` in JSON. It warns about
+/// doubtful cron expressions, unknown methods and unfiltered cycles of subscriptions. These `warnings` do not
+/// change the exit status.
+///
+/// Manifests are YAML or JSON, in UTF-8 or UTF-16. Subdirectories are not read. Every command reads values as
+/// kubectl does: `3.0` is an integer, `0400` is octal, and an unquoted `yes` or `off` is a boolean. A key with
+/// two different values is an error.
+///
+/// To check a Kustomize directory, run `kustomize build . | decree validate -f -`.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// Manifests: files, directories, or - for standard input
     #[arg(short, long, required = true, num_args = 1.., value_name = "FILE")]
     filename: Vec<PathBuf>,
     /// Also run the production checks. Include the workloads, Services and NetworkPolicies
+    ///
+    /// In JSON, the results are an engine's `findings`, and a failure makes `valid` false. See
+    /// docs/reference/production-checks.md.
     #[arg(long)]
     production: bool,
     /// Where the operator runs, for evaluating NetworkPolicies

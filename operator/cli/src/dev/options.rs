@@ -37,14 +37,28 @@ Examples:
   decree dev --replicate 'POST /' --upstream llm=http://127.0.0.1:8000/v1 --record llm \\
     -- env 'OPENAI_BASE_URL=http://{api}/v1/upstreams/llm' python agent.py";
 
+/// Run copies of an application on this machine and keep them in sync
+///
+/// Each copy runs beside a real sidecar, on random loopback ports from 20000 to 31999. It also serves the web
+/// page of `decree ui`. See docs/reference/dev.md.
+///
+/// Many flags set a field of the engine. With `-f`, they add to the manifest's lists and replace its other
+/// values. `--replicate` and `--digest` cannot be combined with `-f`.
+///
+/// In a new state directory, the annotation `decree.dev/read-your-writes` is on unless the manifest sets it.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = AFTER_HELP, group = clap::ArgGroup::new("source").args(["filename", "from"]).multiple(true))]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// Requests that change state, as methods and a path prefix: 'PUT,DELETE /v1/'. Repeat it for several rules
     /// [default without manifests: 'POST,PUT,PATCH,DELETE /', and the hook for the command's runtime]
+    ///
+    /// Sets `replicate.rules`.
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     pub(super) replicate: Vec<Rule>,
     /// Manifests with a DecisionEngine and its Secrets: a file, a directory, or - for standard input
+    ///
+    /// Repeat it for several. They are read as by `decree validate`.
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["replicate", "digest"])]
     pub(super) filename: Vec<PathBuf>,
     /// Start from this export. Without manifests, the classes are those that it describes
@@ -64,16 +78,24 @@ pub(crate) struct Options {
     pub(super) class: Option<String>,
     #[command(flatten)]
     pub(super) fields: SpecFlags,
-    /// The application's whole state is in {dir}. Snapshots then copy those files, and the copies' files are compared
+    /// The application's whole state is in {dir}. Snapshots then copy those files, and the copies' files are
+    /// compared
+    ///
+    /// Sets `spec.snapshots` and `snapshot.volume`.
     #[arg(long)]
     pub(super) state_in_dir: bool,
     /// Do not check keys by delaying and reordering commands in the last copy. Use it for benchmarks
     #[arg(long)]
     pub(super) no_reorder: bool,
     /// Repeat each read on all copies at one position, and compare the responses
+    ///
+    /// Needs a class with `replicate`, and two agents.
     #[arg(long)]
     pub(super) compare_reads: bool,
     /// At Ctrl-C, rebuild one copy by a replay, with other timing and from a snapshot, and fail if it differs
+    ///
+    /// SIGTERM starts the check too. Needs two agents in each class. State checks then run every second. See
+    /// docs/how-to/find-divergence.md#check-a-replay.
     #[arg(long)]
     pub(super) check_replay: bool,
     /// Let the copies write to this file or directory together, because it holds no state. Repeat it for several
@@ -82,13 +104,18 @@ pub(crate) struct Options {
     /// Start one copy of a program as this upstream. It must listen on {port}. Repeat it for several
     #[arg(long, value_name = "NAME=COMMAND")]
     pub(super) run_upstream: Vec<Named<Program>>,
-    /// The number of copies, of every class or of one [default: 3]
+    /// The number of copies, from 1 to 9, of every class or of one [default: 3]
     #[arg(long, value_name = "[CLASS=]N", value_parser = parse_agents)]
     agents: Vec<ForClass<u8>>,
-    /// The address for clients, as HOST:PORT or PORT. Further classes get the following ports [default: 127.0.0.1:8080]
+    /// The address for clients, as HOST:PORT or PORT. Further classes get the following ports [default:
+    /// 127.0.0.1:8080]
+    ///
+    /// The port 0 picks a free one.
     #[arg(long, value_name = "[CLASS=]ADDRESS")]
     listen: Vec<ForClass<String>>,
     /// Where the log is kept across runs
+    ///
+    /// The directory must be new, empty or from an earlier run.
     #[arg(long, value_name = "DIR", default_value = ".decree")]
     pub(super) state_dir: PathBuf,
     /// Delete the log of earlier runs
@@ -98,6 +125,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) skip: Vec<u64>,
     /// Accept that a replay differs from the recorded history up to this position, permanently
+    ///
+    /// See docs/troubleshooting.md#historymismatch.
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) accept_replay: Option<u64>,
     /// How long a program may take to open its port
@@ -115,57 +144,90 @@ pub(crate) struct Options {
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct SpecFlags {
     /// Without manifests, what to compare between the copies' responses [default: Outcome]
+    ///
+    /// Sets `digest`.
     #[arg(long, value_enum, ignore_case = true)]
     pub(super) digest: Option<Digest>,
     /// Give each command the same clock and random numbers in every copy: python, node or java
+    ///
+    /// Sets `app.deterministic`. Running Java needs a JDK or the hook's jar. See
+    /// docs/how-to/hook-java.md#the-jar.
     #[arg(long, value_name = "RUNTIME")]
     pub(super) deterministic: Option<Runtime>,
     /// Store this header with each command, although it holds credentials: Cookie. Repeat it for several
+    ///
+    /// Sets `replicate.storeHeaders`.
     #[arg(long, value_name = "NAME", value_parser = parse_header)]
     pub(super) store_header: Vec<String>,
     /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
+    ///
+    /// Sets every rule's `digestIgnore`.
     #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
     pub(super) digest_ignore: Vec<String>,
     /// Requests that match a rule but only read, by a JSON field or a header: '/method=tools/list,ping' or
     /// 'X-Mode=read'. Repeat it for several
+    ///
+    /// Sets every rule's `except`.
     #[arg(long, value_name = "FIELD=VALUES", value_parser = parse_exception)]
     pub(super) except: Vec<Exception>,
     /// Apply commands with different keys at the same time: segment:2, header:NAME or json:/pointer
+    ///
+    /// Sets every rule's `key`. See docs/reference/keys.md.
     #[arg(long, value_name = "SOURCE", value_parser = parse_key)]
     pub(super) key: Option<KeySource>,
     /// The most commands with different keys that run at once [default with --key: 64]
+    ///
+    /// Sets `concurrency`. Without this flag, a class that has a value keeps it.
     #[arg(long, value_name = "N", value_parser = parse_concurrency)]
     pub(super) concurrency: Option<u32>,
-    /// Compare the copies' responses to a GET of this path, which should return the whole state. The word volume
-    /// compares their files instead [default with snapshot.volume]
+    /// Compare the copies' responses to a GET of this path, which should return the whole state. The word
+    /// volume compares their files instead [default with snapshot.volume]
+    ///
+    /// Sets `app.stateCheck`, with a check every second. The default does not apply to a state directory of
+    /// 0.4.0 or earlier.
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     pub(super) state_check: Option<String>,
     /// Leave this JSON field, file, table or column out of the state check: '/runs/*/duration', '/*.log' or
     /// /shop.db/users/last_seen. Repeat it for several
+    ///
+    /// Sets `app.stateCheckIgnore`.
     #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
     pub(super) state_check_ignore: Vec<String>,
     /// Hand the state over to each new version, without a replay. `decree dev` starts one at SIGHUP. Needs
     /// snapshot.http or snapshot.volume
+    ///
+    /// Sets `rollout.strategy: Handover`. Without it, SIGHUP stops `decree dev`.
     #[arg(long)]
     pub(super) handover: bool,
-    /// Let one copy make the first start, and the others restore its state. Use it if that start creates secrets, seed
-    /// rows or timestamps. Needs snapshot.http or snapshot.volume
+    /// Let one copy make the first start, and the others restore its state. Use it if that start creates
+    /// secrets, seed rows or timestamps. Needs snapshot.http or snapshot.volume
+    ///
+    /// Sets `rollout.initialState: FirstPod`.
     #[arg(long)]
     pub(super) first_pod: bool,
     /// Add an upstream, or replace its URL. Repeat it for several
     #[arg(long, value_name = "NAME=URL")]
     pub(super) upstream: Vec<Named<String>>,
     /// Record the calls to this upstream, so that all copies get one response. Repeat it for several
+    ///
+    /// Sets the upstream's `record`.
     #[arg(long, value_name = "NAME")]
     pub(super) record: Vec<String>,
     /// Add a header to an upstream's calls, with values from the environment: 'llm=Authorization: Bearer $KEY'.
     /// Repeat it for several
+    ///
+    /// Sets the upstream's `headers`.
     #[arg(long, value_name = "NAME=HEADER")]
     pub(super) upstream_header: Vec<Named<Header>>,
     /// Reach this upstream through $HTTPS_PROXY, unless $NO_PROXY exempts it. Repeat it for several
+    ///
+    /// Sets the upstream's `useProxy`.
     #[arg(long, value_name = "NAME")]
     pub(super) upstream_proxy: Vec<String>,
-    /// Sign an upstream's calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it for several
+    /// Sign an upstream's calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it
+    /// for several
+    ///
+    /// Sets the upstream's `sigv4`. The variables must hold an access key.
     #[arg(long, value_name = "NAME=SERVICE/REGION")]
     pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
 }

@@ -23,9 +23,17 @@ use workloads::Workloads;
 
 const CONCURRENT_ENGINES: usize = 4;
 
+/// Diagnose the installation and every engine, or those in one namespace
+///
+/// Each finding has a reason, a cause and a fix. Only failures change the exit status. Missing Secrets, pods
+/// without a sidecar and halted agents are found even while the operator is down. For the reasons, see
+/// docs/troubleshooting.md.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// Also run the production checks
+    ///
+    /// See docs/reference/production-checks.md.
     #[arg(long)]
     production: bool,
     #[command(flatten)]

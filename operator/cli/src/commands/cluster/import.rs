@@ -30,7 +30,21 @@ const PATCH_ATTEMPTS: u32 = 10;
 const INTERRUPTED_AFTER: Duration = Duration::from_secs(10);
 const MAX_INTERRUPTIONS: u32 = 5;
 
+/// Start a new engine from an export
+///
+/// The engine must have been created with `spec.import: {}`, and needs pods and the export's class names. See
+/// docs/how-to/backup.md#create-a-new-engine. The command:
+///
+/// 1. Verifies the whole file, before it contacts the cluster.
+/// 2. Sets `spec.import.firstPosition` if it is missing. That cannot be changed afterward.
+/// 3. Uploads the file through a sidecar, and resumes if the connection breaks.
+/// 4. Waits until each class that has pods has a ready agent. It fails if an agent halts or reports
+///    `ImportFailed`.
+///
+/// `--timeout` limits how long steps 3 and 4 wait without progress. Repeating the command resumes an
+/// interrupted import, and changes nothing after a complete one. The engine then refuses any other export.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The name of a new DecisionEngine that has spec.import
     #[arg(value_parser = object_name::name)]

@@ -10,7 +10,13 @@ use crate::commands::approval::{Confirmation, Wait};
 use crate::util::object_name;
 use crate::util::output::Output;
 
+/// Accept the data loss of a Raft group that lost its quorum
+///
+/// It shows what is affected, and asks for confirmation, because this cannot be undone. It then makes the
+/// request with an annotation that Flux preserves, and waits for its effect. A timeout does not withdraw the
+/// request. See docs/how-to/recover-quorum.md#accept-the-loss.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name
     #[arg(value_parser = object_name::name)]

@@ -19,7 +19,13 @@ use crate::util::output::Output;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Skip the poison command at which agents have halted
+///
+/// It shows what is affected, and asks for confirmation, because this cannot be undone. It then makes the
+/// request with an annotation that Flux preserves, and waits for its effect. A timeout does not withdraw the
+/// request. See docs/guarantees.md#skipping-a-command.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name
     #[arg(value_parser = object_name::name)]

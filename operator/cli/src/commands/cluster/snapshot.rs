@@ -14,7 +14,12 @@ use crate::commands::approval::Wait;
 use crate::util::object_name;
 use crate::util::output::Output;
 
+/// Take a snapshot now
+///
+/// It takes a snapshot of each class, and waits until that is stored. The snapshot includes every command
+/// committed so far, and counts toward `snapshots.keep`. See docs/how-to/snapshots.md.
 #[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name
     #[arg(value_parser = object_name::name)]

@@ -16,44 +16,78 @@ use crate::util::time::point;
 const SEEDS: [&str; 3] = ["from_files", "from_state", "from_requests"];
 const LOCAL_SOURCES: [&str; 4] = ["state_dir", "from_files", "from_state", "from_requests"];
 
+/// Write an engine's history, or an application's existing data, to a file
+///
+/// The export replaces the output file only once it is complete and verified. With `-o -`, check the exit
+/// status. Temporary files go beside the output file, or else into `$TMPDIR`. See docs/how-to/backup.md.
+///
+/// On a cluster, writes continue during the export:
+///
+/// - It reads through the agent that has processed the most, preferring an active and ready one. A halted agent
+///   works too.
+/// - It retries for 60 seconds while the sidecar is unavailable, and fails if the transfer stands still for 120
+///   seconds.
+/// - With `spec.readOnly` and without `--until`, it first waits up to 120 seconds for the condition `ReadOnly`.
+/// - With `spec.events`, it waits up to 15 seconds for pending events, and records which were emitted. An
+///   export from `--bucket` lacks that record, so a new engine emits the events of its commands again.
+/// - It stores the classes and the upstreams' names for local runs, without `authorize` and `deliverHeaders`.
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("source").required(true).arg("engine").args(LOCAL_SOURCES)))]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The DecisionEngine's name
     #[arg(value_parser = object_name::name)]
     engine: Option<String>,
     /// The file to write, or - for standard output
+    ///
+    /// The file gets the mode 0600. Standard output must not be a terminal.
     #[arg(short, long, value_name = "FILE")]
     pub(super) output: PathBuf,
     /// The last position or time to include [default: the log's end]
+    ///
+    /// See docs/reference/cli-usage.md#times.
     #[arg(long, value_name = "POSITION|TIME", value_parser = point, conflicts_with_all = SEEDS)]
     pub(super) until: Option<Point>,
     /// Include the commands back to this point [default: back to the newest snapshots]
+    ///
+    /// It adds the earlier commands that are still kept, and `earliest` adds all of them. Omit it for a restore
+    /// after a handover. See docs/how-to/backup.md#restore-after-a-handover.
     #[arg(long, value_name = "POSITION|TIME|earliest", value_parser = start, conflicts_with_all = SEEDS)]
     pub(super) since: Option<Point>,
     /// Export from the state directory of a running or stopped `decree dev`
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the AWS_* variables or a profile
+    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the AWS_* variables or a
+    /// profile
+    ///
+    /// This is the bucket of the engine's `snapshots.s3`. Pass the engine's name and `-n` too. See
+    /// docs/reference/cli-usage.md#aws-settings.
     #[arg(long, value_name = "s3://BUCKET[/PREFIX]", value_parser = bucket, conflicts_with_all = LOCAL_SOURCES)]
     bucket: Option<S3>,
-    /// The URL of an S3-compatible server [default: Amazon S3]
+    /// The URL of an S3-compatible server [default: $AWS_ENDPOINT_URL, the profile's, or Amazon S3]
     #[arg(long, value_name = "URL", value_parser = endpoint, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
     endpoint: Option<String>,
     /// The bucket's region [default: $AWS_REGION, the profile's, or us-east-1]
     #[arg(long, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
     region: Option<String>,
     /// Build the export from an application's files, for snapshot.volume
+    ///
+    /// Symbolic links stay links. A warning lists those that are absolute or leave the directory. To include
+    /// their data, export a copy made with `cp -RLp`.
     #[arg(long, value_name = "DIR")]
     from_files: Option<PathBuf>,
     /// Build the export from an application's saved state, for snapshot.http
+    ///
+    /// The file is the body for the `load` path, and `-` is standard input. A compressed body stays compressed.
     #[arg(long, value_name = "FILE")]
     from_state: Option<PathBuf>,
-    /// The content type of that state [default: application/json for a .json file]
+    /// The content type of that state [default: application/json for a .json file, and otherwise none]
     #[arg(long, value_name = "TYPE", value_parser = content_type)]
     #[arg(conflicts_with_all = ["engine", "state_dir", "from_files", "from_requests"])]
     content_type: Option<String>,
     /// Build the export from requests in JSON Lines
+    ///
+    /// Every class receives them. See docs/reference/cli-usage.md#requests-in-json-lines.
     #[arg(long, value_name = "FILE")]
     from_requests: Option<PathBuf>,
     /// The class that gets the files or the state [default: the only one]

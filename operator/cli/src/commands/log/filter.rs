@@ -17,6 +17,8 @@ pub(super) struct Filter {
     #[arg(long, value_name = "POSITION|TIME", value_parser = point, conflicts_with_all = ["all", "follow"])]
     until: Option<Point>,
     /// Only requests that begin with this path or URL, optionally after a method, as in 'POST /pay'
+    ///
+    /// Case and percent-encoding do not matter.
     #[arg(long, value_name = "PREFIX", conflicts_with = "all")]
     path: Option<String>,
     /// Only commands with this ID

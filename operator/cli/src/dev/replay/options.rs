@@ -18,7 +18,7 @@ const DEFAULT_RULE: &str = "POST,PUT,PATCH,DELETE /";
 const AFTER_HELP: &str = "\
 The commands get {port}, {dir}, {api} and {agent}, as with decree dev.
 
-Exit status: 0 if nothing differs, 1 on a difference, 2 on an error.
+Exit status: 0 if nothing differs, 1 on a difference, 2 on an error, 130 after a signal.
 
 Examples:
   decree replay policy.decree -- python new.py
@@ -34,13 +34,37 @@ pub(super) enum Format {
     Html,
 }
 
+/// Deliver an export's history to a program, and report which outcomes differ
+///
+/// See docs/how-to/backtest.md.
+///
+/// With `-o json`, the report has these fields:
+///
+/// - `against`: `recorded` or `baseline`.
+/// - `snapshot`: the position of the snapshot after which the replay began, or `null`.
+/// - `commands` and `queries`: how many were replayed and sent.
+/// - `unrecorded`: the number of commands without a recorded status.
+/// - `excluded`: the number of commands that were not delivered, or have `digest: None`.
+/// - `calls`: with `--upstream`, the number of calls made by the `program` and by the `baseline`.
+/// - `differences`: the number of commands and queries that differ.
+/// - `first`: the first difference, or `null`. It has a `position` or a `query`, and the `request`. It also has
+///   either `expected`, `actual` and `fields`, or an `error`.
+/// - `failure`: like `first`, for a crash, halt, timeout or call limit that ended the replay.
+/// - `keys`: only in a check of keys. Its `reordered` counts the commands that a later one overtook. Its `swap`
+///   is `null`, or has the `earlier` and the `later` command that best explain the first difference, each with
+///   its `position` and `request`.
+/// - `counts`: objects with `route`, `kind` and `count`, the most frequent first. After 1,000 of them, further
+///   routes count as `(other)`.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 #[command(group = clap::ArgGroup::new("reference").args(["baseline", "key", "concurrency"]).multiple(true))]
+#[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// An export from decree export, or - for standard input
     pub(super) file: PathBuf,
     /// Compare statuses and bodies with this command line's, instead of with the recorded statuses
+    ///
+    /// It is split by a shell's quoting rules, but nothing is expanded.
     #[arg(long, value_name = "COMMAND")]
     pub(super) baseline: Option<Program>,
     /// Check this key, by comparing a reordered replay with a serial one: segment:2, header:NAME or json:/pointer
@@ -50,6 +74,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", value_parser = parse_concurrency)]
     pub(super) concurrency: Option<u32>,
     /// Afterward, send the requests in this JSON Lines file to both programs, and compare the responses
+    ///
+    /// The file must not be empty. See docs/reference/cli-usage.md#requests-in-json-lines.
     #[arg(long, value_name = "FILE", requires = "reference")]
     pub(super) queries: Option<PathBuf>,
     /// Manifests with a DecisionEngine and its Secrets, in place of the export's description
@@ -99,6 +125,8 @@ pub(crate) struct Options {
     #[arg(short, long)]
     pub(super) verbose: bool,
     /// Output format
+    ///
+    /// The HTML report is a single file. It has an example for each row of the table of differences, up to 20.
     #[arg(short, long, value_enum, default_value_t = Format::Text, value_name = "FORMAT")]
     pub(super) output: Format,
     /// The program's command line
