@@ -2,11 +2,15 @@ openapi: 3.0.3
 info:
   title: Decree local API
   version: v1
-  description: >-
-    The API that a sidecar serves inside its pod, on port 7070 and on the Unix socket `/run/decree/decree.sock`. Integer
-    times are milliseconds since the Unix epoch. Later releases may add fields and enum values.
+  description: |
+    The sidecar serves this API inside its pod, at `http://localhost:7070` and on the Unix socket
+    `/run/decree/decree.sock`. Integer times are milliseconds since the Unix epoch. Later releases may add fields and enum
+    values.
+
+    You can generate a client from [`openapi.yaml`](openapi.yaml), for example with
+    `openapi-python-client generate --path openapi.yaml`.
   license: {name: Apache-2.0}
-externalDocs: {url: "http-api.md#local-api"}
+externalDocs: {url: local-api.md}
 servers:
 - url: http://localhost:7070
 security:
@@ -14,10 +18,21 @@ security:
 - token: []
 tags:
 - {name: commands}
-- {name: inspection, description: "What `decree log`, `explain`, `resync` and `ui` read."}
+- name: inspection
+  description: |
+    `decree explain`, `decree log`, `decree resync` and `decree ui` read these routes, within
+    [limits](limits.md#inspection).
+
+    Any request header may be a stored credential, so only well-known ones such as `User-Agent` show their values. Query
+    parameters, attributes and response headers are hidden if they are named like credentials, as are `Set-Cookie` and
+    `Mcp-Session-Id`. Bodies are shown.
 - {name: subscriptions, description: Served by the active agents of the subscription's source class.}
 - {name: backup}
-- {name: counters, description: Counters and sets. They need `spec.conflictFree`.}
+- name: counters
+  description: |
+    These routes read and update [counters and sets](../how-to/counters-and-sets.md). They need `spec.conflictFree`.
+    While Redis is unavailable, an update gets 202 and is only on the sidecar's disk, and a read has `"stale": true`.
+    Only the error `not-stored-in-time` leaves an update in doubt. A counter and a set may have the same name.
 - {name: upstreams}
 - {name: agent}
 
@@ -27,10 +42,21 @@ paths:
       operationId: proposeCommand
       tags: [commands]
       summary: Propose a command
-      description: >-
-        The request is a CloudEvent 1.0 in binary mode. Other `ce-` attributes, `Content-Type`, `traceparent` and
-        `tracestate` are passed to the application too. The prefix `ce-decree` and the name `ce-enrichedbydecree` are
-        reserved. In a class with `replicate`, the command is void, and gets 422.
+      description: |
+        The request is a CloudEvent 1.0 in binary mode: its attributes are optional `ce-` headers, and its body is the
+        payload. Further `ce-` attributes, `Content-Type`, `traceparent` and `tracestate` are passed to the
+        application too. The prefix `ce-decree` and the name `ce-enrichedbydecree` are reserved. The ID and the timeout work
+        [as in the proxy](http-api.md#request-headers), and so do the [response headers](http-api.md#response-headers).
+
+        ```sh
+        curl http://localhost:7070/v1/commands -H 'ce-id: 4711' --json '{"item": 7}'
+        ```
+
+        With `Prefer: respond-async`, the sidecar responds with 202 as soon as the command is committed. Fetch the outcome
+        later with `GET /v1/commands/4711`. The application may respond with 202 too. A generated client parses every 202 as
+        a JSON object, so give that response such a body, or call the client's method for raw responses.
+
+        A class with `replicate` takes its writes on port 7072. Here, its commands are void, and get 422.
       parameters:
       - name: ce-id
         in: header
@@ -82,6 +108,12 @@ paths:
       operationId: getCommand
       tags: [commands]
       summary: Look up a command's state and outcome
+      description: |
+        The outcome is present while it is [retained](limits.md#deduplication):
+
+        ```json
+        {"id": "4711", "state": "applied", "position": 42, "outcome": {"status": 200, "headers": [], "data": "ok"}}
+        ```
       parameters:
       - name: id
         in: path
@@ -101,6 +133,23 @@ paths:
       operationId: streamDecisions
       tags: [commands]
       summary: Stream every entry from a position on, and then follow the log
+      description: |
+        ```sh
+        curl -N 'http://localhost:7070/v1/decisions?from=earliest' -H 'Accept: application/x-ndjson'
+        ```
+
+        Without that header, the format is server-sent events. Besides the clients' commands, the stream has
+        [triggers](delivery.md#triggers), [totals records](delivery.md#totals-records), the subscriptions' records and
+        control entries.
+
+        Control entries have types that begin with `dev.decree.control.`. Consumers should ignore unknown ones.
+        `settings` has the engine's identity and shared settings, and `snapshot` is a step in [taking
+        one](../../sidecar/src/protocol/rounds.rs). `barrier` is a read barrier or a
+        [note](../../sidecar/src/protocol/note.rs), of which a busy class adds about one a second.
+
+        In Kafka, each control entry is a CloudEvent in binary mode. On a log topic, its source is `/decree/control` and
+        its ID is random. On a decisions topic, they are `/decree/log/INCARNATION` and the position. Records from 0.1.0
+        have neither.
       parameters:
       - name: from
         in: query
@@ -126,11 +175,14 @@ paths:
       operationId: waitForBarrier
       tags: [commands]
       summary: Wait until this agent has applied everything that was committed before the request
+      description: |
+        Call it before a read to make that read linearizable. With [keys](../how-to/concurrency.md), that holds only for a
+        read of one key. A read across keys sees everything before the barrier, but may see later commands out of order.
       parameters:
       - $ref: "#/components/parameters/BarrierTimeout"
       responses:
         "204":
-          description: A read of the application is now linearizable. With keys, that holds only for a read of one key.
+          description: This agent has applied those commands.
           headers:
             decree-position: {$ref: "#/components/headers/Position"}
         default: {$ref: "#/components/responses/Problem"}
@@ -354,6 +406,10 @@ paths:
 
   /v1/upstreams/{target}:
     summary: Forward any request to an upstream
+    description: |
+      The request goes to that [upstream](../how-to/circuit-breakers.md) with its path and query. A `..` segment or an
+      incomplete body gets 400. In a [recorded call](../how-to/recorded-calls.md), the header `decree-command` is the
+      command's position or `none`, and is not forwarded.
     parameters:
     - name: target
       in: path
@@ -398,7 +454,15 @@ components:
     token:
       type: http
       scheme: bearer
-      description: With `spec.restrictLocalApi`, the key `token` of the Secret `decree-ENGINE.api`.
+      description: |
+        With `spec.restrictLocalApi: true`, only status, barrier, counters, sets, upstreams and drain stay open.
+        `agents[].localApi` also opens `/v1/commands` (`Commands`, the default with `apply`) or `/v1/decisions` (`Decisions`).
+
+        Every other request needs `Authorization: Bearer TOKEN`, which the `decree` command sends for you. The operator generates
+        the key `token` in the Secret `decree-ENGINE.api`. To rotate it, delete that Secret and allow a few minutes.
+
+        The restriction needs no restart. It is in effect once the sidecar's status has `localApiRestricted`. **A running
+        sidecar of 0.2.0 or earlier stays open** until you replace its pod. `ProtocolLevelPending` names such pods.
 
   parameters:
     Name: {name: name, in: path, required: true, schema: {type: string}}
@@ -436,16 +500,58 @@ components:
     OptionalPosition: {type: integer, format: int64, nullable: true}
     Count: {type: integer, format: int64}
     OptionalCount: {type: integer, format: int64, nullable: true}
-    Time: {type: integer, format: int64}
-    OptionalTime: {type: integer, format: int64, nullable: true}
+    Time: {type: integer, format: int64, description: Milliseconds since the Unix epoch.}
+    OptionalTime: {type: integer, format: int64, nullable: true, description: Milliseconds since the Unix epoch.}
     Headers:
       description: Pairs of a name and a value. A value that may be a credential is replaced with `<hidden:HASH>`.
       type: array
       items: {type: array, items: {type: string}}
 
     Problem:
-      description: RFC 9457 problem details. After 408, 429, 503, 504 or `enrichment-failed`, retry a command with the same ID.
-      externalDocs: {url: "http-api.md#errors"}
+      description: |
+        The sidecar's own errors, here and in the replication proxy, are RFC 9457 problem details
+        (`application/problem+json`). `type` is `urn:decree:problem:` and a name below, and `detail` says what to do.
+        They may have the command's `id` and `position`, and a [`reason`](../troubleshooting.md). **After 408, 429, 503,
+        504 or `enrichment-failed`, retry a command with the same ID**, and observe `Retry-After`.
+
+        | Status and type | Meaning |
+        | --- | --- |
+        | 400 `bad-request` | A header, parameter or body is invalid. |
+        | 400 `call-not-marked` | With `concurrency`, a recorded call lacks `decree-command`. |
+        | 400 `not-enrichable`, 415 `not-json` | The request [cannot be enriched](../how-to/enrich.md#requests-that-are-refused). |
+        | 401 `invalid-token` | The [token](http-api.md#tokens) is missing or invalid. |
+        | 401 `restricted` | The local API is [restricted](local-api.md#restricted-access). |
+        | 403 `reserved-path` | An unreplicated write targets `snapshot.http.load`. |
+        | 403 `subject-not-allowed` | The subject is not in `authorize.jwt.subjects`. |
+        | 404 `not-found` | The route, upstream or feature does not exist, or the class has no proxy. |
+        | 405 `method-not-allowed` | See the `Allow` header. |
+        | 408 `body-late` | The body arrived too slowly. |
+        | 409 `id-reused` | A command with [different content](../guarantees.md#exactly-once-application) has this ID. If this is a retry, do not resend it under another. |
+        | 409 `limit-reached` | A [limit on counters and sets](limits.md#counters-and-sets) was reached. |
+        | 409 `refused` | The export, the import or the request to a subscription is not possible. |
+        | 409 `version-behind` | Use a pod that supports the log's version. Port 7072 responds with 503 instead. |
+        | 410 `outcome-gone` | The command was applied, but its response was aborted or not retained. Do not resend it. |
+        | 410 `trimmed`, 416 `behind-the-end` | `from` is before the log's start, or past its end. |
+        | 413 `too-large`, 414 `target-too-long`, 431 `headers-too-large` | A [size limit](limits.md#request-and-response-sizes) was exceeded. |
+        | 415 `not-binary-mode` | The local API takes no structured-mode CloudEvent. |
+        | 421 `misdirected` | The header `decree-forwarded` is not for this class. |
+        | 422 `void` | The command was committed, but this class does not apply it. |
+        | 422 `skipped` | Fix the poison command's cause, then use a new ID. |
+        | 429 `over-quota` | A [concurrency limit](limits.md#concurrency) or the [quota](../how-to/quotas.md) was reached. |
+        | 501 `upgrade-not-supported`, `transfer-coding-not-supported` | The request is [unsupported](limits.md#unsupported-requests). |
+        | 502 `authorization-failed` | The endpoint or the issuer's keys are unavailable. Nothing was ordered. |
+        | 502 `application-broke-off`, 504 `application-late` | The application dropped or did not answer a forwarded request. |
+        | 502 `call-limit` | A recorded call exceeded a [limit](../how-to/recorded-calls.md#what-is-recorded). |
+        | 502 `call-not-recorded` | The command [did not originally make this call](../troubleshooting.md#notdeterministic). |
+        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/recorded-calls.md#redirects) failed. |
+        | 502 or 503 `enrichment-failed` | An upstream failed. Nothing was ordered. |
+        | 503 `unavailable` | This agent or the log is unavailable, or the engine is `ReadOnly` or `ImportPending`. |
+        | 503 `circuit-open` | The upstream's breaker rejected the call. |
+        | 504 `not-ordered-in-time` | The command may or may not be committed. |
+        | 504 `not-applied-in-time` | It is committed but not applied here yet, or a barrier timed out. |
+        | 504 `not-answered-in-time` | It is committed, but the response buffer is full. |
+        | 504 `not-stored-in-time` | Check the sidecar's disk. A repeated increment may count twice. |
+        | 504 `upstream-timeout` | The upstream exceeded its `timeout`. |
       type: object
       required: [type, title, status, detail]
       properties:
@@ -455,7 +561,7 @@ components:
         detail: {type: string, description: What to do.}
         id: {type: string, description: The command's ID.}
         position: {$ref: "#/components/schemas/Position"}
-        reason: {type: string, description: A reason on the troubleshooting page.}
+        reason: {type: string, description: "A reason on the [troubleshooting page](../troubleshooting.md)."}
 
     Committed:
       description: >-
@@ -473,14 +579,11 @@ components:
       properties:
         id: {type: string}
         state:
-          description: |
-            - `unknown`: this agent does not know the command. It may still be in the log.
-            - `ordered`: committed, but not applied here yet.
-            - `applied`: applied here. `outcome` is present while it is retained.
-            - `void`: committed, but not delivered to this class.
-            - `skipped`: skipped as a poison command.
-
-            Only the agent that proposed the command reports `ordered` and `void`.
+          description: >-
+            `unknown`: this agent does not know the command, which may still be in the log. `ordered`: committed, but not
+            applied here yet. `applied`: applied here, with an `outcome` while that is retained. `void`: committed, but
+            not delivered to this class. `skipped`: skipped as a poison command. Only the agent that proposed the
+            command reports `ordered` and `void`.
           type: string
           enum: [unknown, ordered, applied, void, skipped]
         position: {$ref: "#/components/schemas/Position"}
@@ -840,12 +943,59 @@ components:
       type: object
       required: [reason, message]
       properties:
-        reason: {type: string, description: A reason on the troubleshooting page.}
+        reason: {type: string, description: "A reason on the [troubleshooting page](../troubleshooting.md)."}
         message: {type: string}
 
     Status:
-      description: The fields that a client acts on. The manual lists the others, which are for diagnosis.
-      externalDocs: {url: "http-api.md#status-fields"}
+      description: |
+        The agent's state. The schema's properties are the fields that a client acts on. These fields help with diagnosis:
+
+        | Field | Meaning |
+        | --- | --- |
+        | `pod`, `uid`, `engine`, `class` | The agent's identity. |
+        | `shutdown` | The shutdown phase. |
+        | `localApiRestricted` | `true` if the sidecar enforces `spec.restrictLocalApi`. |
+        | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
+        | `withoutKey` | Commands that [had no key](keys.md#requests-without-a-key): for each `reason` and `rule` (an index from 0), a `message`, their `count` and the latest `position`. |
+        | `instance` | A number that changes when the application restarts. A request for a resync names it. |
+        | `resyncObstacle` | Why a resync cannot take this agent's state now, if it cannot |
+        | `document` | The sidecar configuration: whether it is loaded (`known`), its error (`trouble`), and the log's `topic` and `topicId`. |
+        | `replica.position`, `.next`, `.head` | Last processed position, next position to process, and next position in the log. |
+        | `replica.startHead`, `.reached` | The head at startup, and whether the replica has reached it. |
+        | `replica.incarnation`, `.version` | The log's incarnation, and its version at the replica's position. |
+        | `replica.finishedEarly` | With keys, the positions of the applied commands beyond `replica.position`. Left out if there are none. |
+        | `replica.lag`, `.lagMs` | Unprocessed entries, and the age of the oldest. |
+        | `replica.digest` | `position` and `hash` of the digest. |
+        | `replica.stateCheck` | `position`, `path` and `hash` of the last state check. For a volume, short hashes of its files and tables follow that hash. |
+        | `replica.uncomparedFiles` | The stores that the [check of a volume](../how-to/state-checks.md#compare-files) cannot compare. |
+        | `replica.refused` | `position` of a command that has been refused for longer than `app.overdueAfter`. |
+        | `replica.application` | `unknown`, `healthy`, `unwell`, `refusing` or `overdue`. |
+        | `replica.trouble`, `.suspicion` | Why the replica is blocked, and any sign of nondeterminism. Both also appear in `troubles`. |
+        | `replica.callsFor` | Remediation that the agent needs: `ContainerRestart` or `Eviction`. |
+        | `replica.rebuild` | Progress of a rebuild: `position`, `target` and `remainingMs`. |
+        | `replica.counts`, `.tally` | Entry and delivery counters, as in the metrics. |
+        | `group` | Raft backend: this `member`, and its view of `incarnation`, `role`, `leader`, `term`, `committed` and `members`. |
+        | `group.first` | Raft index of the first entry that this member has not purged. |
+        | `group.published`, `.ingested` | Leader only: progress on the decisions and proposals topics. |
+        | `proposals` | `outstanding` commands and their `limit`. `unrecorded` is set while the log lacks the status of a command that this agent has just acknowledged. |
+        | `heartbeats` | `sequence` of the last accepted heartbeat, and the error (`trouble`) if the latest one failed. |
+        | `events` | Whether this agent is the `emitter`, the first position that is not emitted (`cursor`), and the `pending` and `emitted` counts. |
+        | `subscriptions` | For each subscription from this class: its `name`, the counts `events`, `backlog`, `refused` and `resent`, the `lastRefusal`, the event with a `tentativeRefusal`, the annotation's `lastRequest`, any `problem` and its `nextEvent`, and whether it is `stopped`, the backlog is `full`, this agent is the `sender`, and the log has its events (`drained`). |
+        | `conflictFree.shard`, `.objects`, `.fields` | This agent's shard ID, and how many counters and sets, and fields in them, it knows. |
+        | `conflictFree.connected`, `.redisTrouble` | Whether Redis is available, and the error if it is not. |
+        | `conflictFree.logged`, `.aggregator`, `.trouble` | Whether the log's settings enable totals, whether this agent appends them, and the cause of [`TotalsStalled`](../troubleshooting.md#totalsstalled). |
+        | `conflictFree.updatesShared`, `.updatesDeferred` | Update counters, as in the metrics. |
+        | `upstreams[]` | Each upstream's `name`, breaker `state`, calls `inFlight`, `successes`, `failures` and `rejections`. |
+        | `tracing` | The OTLP `endpoint`, and the error (`trouble`) if the latest export failed. |
+        | `quota` | The `commandsPerSecond` and `bytesPerSecond` in effect. |
+        | `skip` | Present while a `command` is held or blocks the agent. `isEvent` says that it came from a subscription, and `hasEvent` that a subscription has its event, which prevents a skip. `isUnaffected` says that the agent has passed a held command without receiving it. |
+        | `snapshots.newest` | `position`, compressed `bytes` and `time` (Unix milliseconds) of the class's newest snapshot. `trimBefore` is the position before which the class does not need the log. |
+        | `snapshots.kept` | Positions of the class's usable snapshots, oldest first. |
+        | `snapshots.restorableFrom` | The time from which the class can be exported at every moment, in Unix milliseconds. Null while the history reaches back to the log's start, and absent while it is unknown. It can lag a trim by 10 seconds. |
+        | `snapshots.restored` | Position of the snapshot from which this sidecar process last restored the application. |
+        | `snapshots.busy`, `.saved`, `.failed` | Whether this agent is taking a snapshot, and its attempts, as in the metrics. |
+
+        `conflictFree`, `upstreams`, `tracing`, `quota` and `snapshots` are present only while that feature is on.
       type: object
       required: [pod, build, level, version, ready, unready, troubles]
       properties:
@@ -856,8 +1006,11 @@ components:
         level: {type: integer, description: Its protocol level.}
         version: {type: integer, description: The highest command version that the application supports.}
         ready: {type: boolean}
-        unready: {type: array, items: {$ref: "#/components/schemas/Trouble"}}
-        troubles: {type: array, items: {$ref: "#/components/schemas/Trouble"}}
+        unready: {type: array, items: {$ref: "#/components/schemas/Trouble"}, description: Each cause of unreadiness.}
+        troubles:
+          description: All current problems, including those that do not affect readiness.
+          type: array
+          items: {$ref: "#/components/schemas/Trouble"}
         replica:
           type: object
           nullable: true
