@@ -2,3 +2,4 @@
 
 mod crds;
 mod local_api;
+mod metrics;
