@@ -142,13 +142,13 @@ pub struct DecisionEngineSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflict_free: Option<ConflictFree>,
     /// Services that the application calls through the sidecar's circuit breakers, at most 32. See
-    /// docs/how-to/circuit-breakers.md.
+    /// docs/how-to/upstreams.md#configure-an-upstream.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub upstreams: Vec<Upstream>,
     /// Exports a trace of each command with OpenTelemetry. These fields override the variables in
-    /// `sidecar.env`. See docs/how-to/tracing.md.
+    /// `sidecar.env`. See docs/how-to/monitor.md#trace-commands.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub telemetry: Option<Telemetry>,
     /// Rate limits for each agent's proposals. Default: no limits. See docs/how-to/quotas.md.
@@ -159,7 +159,7 @@ pub struct DecisionEngineSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<Snapshots>,
     /// Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order.
-    /// Requires `kafka`. Default: no events. See docs/how-to/events.md.
+    /// Requires `kafka`. Default: no events. See docs/how-to/subscriptions.md#to-kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub events: Option<Events>,
     /// Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.

@@ -71,7 +71,7 @@ pub struct ConsensusGroupSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<Durability>,
     /// Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Requires the
-    /// engine's `spec.kafka`. Default: disabled. See docs/how-to/kafka-with-raft.md.
+    /// engine's `spec.kafka`. Default: disabled. See docs/how-to/kafka.md#use-kafka-with-a-raft-group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingest: Option<Ingest>,
     /// Publishes every log entry to a Kafka topic, in order. Requires the engine's `spec.kafka`. Default:

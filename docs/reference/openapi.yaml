@@ -407,8 +407,8 @@ paths:
   /v1/upstreams/{target}:
     summary: Forward any request to an upstream
     description: |
-      The request goes to that [upstream](../how-to/circuit-breakers.md) with its path and query. A `..` segment or an
-      incomplete body gets 400. In a [recorded call](../how-to/recorded-calls.md), the header `decree-command` is the
+      The request goes to that [upstream](../how-to/upstreams.md#configure-an-upstream) with its path and query. A `..` segment or an
+      incomplete body gets 400. In a [recorded call](../how-to/upstreams.md#record-calls), the header `decree-command` is the
       command's position or `none`, and is not forwarded.
     parameters:
     - name: target
@@ -518,7 +518,7 @@ components:
         | --- | --- |
         | 400 `bad-request` | A header, parameter or body is invalid. |
         | 400 `call-not-marked` | With `concurrency`, a recorded call lacks `decree-command`. |
-        | 400 `not-enrichable`, 415 `not-json` | The request [cannot be enriched](../how-to/enrich.md#requests-that-are-refused). |
+        | 400 `not-enrichable`, 415 `not-json` | The request [cannot be enriched](../how-to/upstreams.md#requests-that-are-refused). |
         | 401 `invalid-token` | The [token](http-api.md#tokens) is missing or invalid. |
         | 401 `restricted` | The local API is [restricted](local-api.md#restricted-access). |
         | 403 `reserved-path` | An unreplicated write targets `snapshot.http.load`. |
@@ -541,9 +541,9 @@ components:
         | 501 `upgrade-not-supported`, `transfer-coding-not-supported` | The request is [unsupported](limits.md#unsupported-requests). |
         | 502 `authorization-failed` | The endpoint or the issuer's keys are unavailable. Nothing was ordered. |
         | 502 `application-broke-off`, 504 `application-late` | The application dropped or did not answer a forwarded request. |
-        | 502 `call-limit` | A recorded call exceeded a [limit](../how-to/recorded-calls.md#what-is-recorded). |
+        | 502 `call-limit` | A recorded call exceeded a [limit](../how-to/upstreams.md#what-is-recorded). |
         | 502 `call-not-recorded` | The command [did not originally make this call](../troubleshooting.md#notdeterministic). |
-        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/recorded-calls.md#redirects) failed. |
+        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/upstreams.md#redirects) failed. |
         | 502 or 503 `enrichment-failed` | An upstream failed. Nothing was ordered. |
         | 503 `unavailable` | This agent or the log is unavailable, or the engine is `ReadOnly` or `ImportPending`. |
         | 503 `circuit-open` | The upstream's breaker rejected the call. |
@@ -967,7 +967,7 @@ components:
         | `replica.lag`, `.lagMs` | Unprocessed entries, and the age of the oldest. |
         | `replica.digest` | `position` and `hash` of the digest. |
         | `replica.stateCheck` | `position`, `path` and `hash` of the last state check. For a volume, short hashes of its files and tables follow that hash. |
-        | `replica.uncomparedFiles` | The stores that the [check of a volume](../how-to/state-checks.md#compare-files) cannot compare. |
+        | `replica.uncomparedFiles` | The stores that the [check of a volume](../how-to/find-divergence.md#compare-files) cannot compare. |
         | `replica.refused` | `position` of a command that has been refused for longer than `app.overdueAfter`. |
         | `replica.application` | `unknown`, `healthy`, `unwell`, `refusing` or `overdue`. |
         | `replica.trouble`, `.suspicion` | Why the replica is blocked, and any sign of nondeterminism. Both also appear in `troubles`. |

@@ -181,7 +181,7 @@ pub struct App {
     pub on_poison: OnPoison,
     /// Compares the application's whole state across agents, also while they are idle, to detect lost state and
     /// writes that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`.
-    /// Default: no check. See docs/how-to/state-checks.md.
+    /// Default: no check. See docs/how-to/find-divergence.md#compare-the-state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_check: Option<StateCheck>,
     /// Up to 32 JSON pointers to fields of the state that `stateCheck` leaves out, such as `/runs/*/duration`. A segment
@@ -415,7 +415,7 @@ pub struct Rule {
     #[schemars(length(max = 16))]
     pub except: Vec<Exception>,
     /// Up to 16 values that are put into the JSON body of a matching request before it is ordered. Each needs
-    /// either `generate` or `upstream`. See docs/how-to/enrich.md.
+    /// either `generate` or `upstream`. See docs/how-to/upstreams.md#enrich-requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub enrich: Vec<Enrichment>,

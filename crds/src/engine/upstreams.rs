@@ -39,7 +39,7 @@ pub struct Upstream {
     pub headers: Option<Headers>,
     /// Records the calls that an application makes while it applies a command. One agent makes each call, and
     /// every replica and every replay gets its response from the log. Changes are recorded in the log and apply
-    /// from that position. Default: false. See docs/how-to/recorded-calls.md.
+    /// from that position. Default: false. See docs/how-to/upstreams.md#record-calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub record: bool,
     /// Connects to an `https://` URL through the sidecar's `HTTPS_PROXY`, unless `NO_PROXY` exempts the host. Set those

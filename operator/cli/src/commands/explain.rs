@@ -23,7 +23,7 @@ Examples:
 /// Show one command's request, calls, outcomes and events
 ///
 /// A number such as `42` means position 42. If the log has no such position, it means the ID `42`. An export
-/// has no responses, unless you replay it to a program. See docs/how-to/explain.md.
+/// has no responses, unless you replay it to a program. See docs/how-to/backtest.md#explain-an-outcome.
 ///
 /// `-o json` prints the local API's `Story`, with these further fields:
 ///

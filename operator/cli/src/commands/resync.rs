@@ -21,7 +21,7 @@ use progress::Attempt;
 ///
 /// It shows what differs, and asks for confirmation. It then makes the request with an annotation that Flux
 /// preserves, and waits for the result. If the resync fails, it withdraws the request and exits with 1. It
-/// needs a running engine, so it cannot read an export. See docs/how-to/resync.md.
+/// needs a running engine, so it cannot read an export. See docs/how-to/find-divergence.md#resync.
 ///
 /// `-o json` prints the annotation's value as `request`, the `pods`, the `verifier`, every `contradicted`
 /// response, and the resync's `position`.

@@ -14,7 +14,7 @@ use crate::util::output::Output;
 ///
 /// It shows what is affected, and asks for confirmation, because this cannot be undone. It then makes the
 /// request with an annotation that Flux preserves, and waits for its effect. A timeout does not withdraw the
-/// request. See docs/how-to/recover-quorum.md#accept-the-loss.
+/// request. See docs/how-to/raft.md#accept-the-loss.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
