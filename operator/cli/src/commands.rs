@@ -18,7 +18,8 @@ mod export;
 mod init;
 mod inspect;
 mod log;
-#[cfg(all(test, not(decree_quickstart)))]
+#[cfg(test)]
+#[cfg(not(decree_quickstart))]
 mod reference;
 mod resync;
 mod status;
