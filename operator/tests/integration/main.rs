@@ -3,7 +3,10 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
 mod charts;
+mod golden;
 mod injection;
+mod markdown;
+mod reference;
 mod released_paths;
 mod selection;
 mod webhook;
