@@ -56,7 +56,10 @@ spec:
         description: A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod labeled `decree.dev/engine`.
         properties:
           spec:
-            description: 'Desired state of an engine: its ordering backend and the agent classes that apply its log.'
+            description: |-
+              Desired state of an engine: its ordering backend and the agent classes that apply its log.
+
+              Set `consensusGroup`, `kafka` or both, or else `pulsar`. See docs/concepts.md#choosing-a-backend.
             properties:
               agents:
                 description: |-
@@ -99,9 +102,10 @@ spec:
                           type: object
                         deterministic:
                           description: |-
-                            Injects a hook into a Python, Node or Java application. While the application handles a command, its clock is
-                            then the command's log time, and its random numbers are the same in every replica. It applies from a position in
-                            the log, once every pod of the class has been recreated with the hook. Default: no hook.
+                            Injects a hook into a Python, Node or Java application. While the application handles a command, its
+                            clock is then the command's log time, and its random numbers are the same in every replica. It applies
+                            from a position in the log, once every pod of the class has been recreated with the hook. Default: no
+                            hook. See docs/how-to/deterministic.md.
                           nullable: true
                           properties:
                             detached:
@@ -136,10 +140,11 @@ spec:
                               type: array
                             generator:
                               description: |-
-                                The rules that derive a command's values: 2, 4 or 5. From 4 on, values do not depend on one-time work, short
-                                waits or the order in which parallel work finishes. Below 5, signatures can reveal their key. Changes are
-                                recorded in the log and apply from that position. Default: the one that the class has in the log, or else the
-                                newest of the log's protocol level.
+                                The rules that derive a command's values: 2, 4 or 5. From 4 on, values do not depend on one-time work,
+                                short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
+                                Changes are recorded in the log and apply from that position. Default: the one that the class has in the
+                                log, or else the newest of the log's protocol level. A new log gets 5. See
+                                docs/how-to/upgrade.md#generators.
                               format: int32
                               maximum: 5.0
                               minimum: 2.0
@@ -203,7 +208,10 @@ spec:
                           minimum: 1.0
                           type: integer
                         onDivergence:
-                          description: Policy for agents that have diverged.
+                          description: |-
+                            What to do when agents diverge. Report: set the `Diverged` condition. Rebuild: also evict each agent whose
+                            digest or state differs from that of a majority of its class, so that it is rebuilt from the log. Default:
+                            Report.
                           enum:
                           - Report
                           - Rebuild
@@ -211,11 +219,11 @@ spec:
                           type: string
                         onPoison:
                           description: |-
-                            What to do with a poison command, one that has exhausted `maxAttempts`. Halt: agents wait until you
-                            fix the application or skip the command with the annotation `decree.dev/skip`. Skip: the command is
-                            skipped automatically once it has halted every live agent of the class, unless any agent has ever
-                            advanced past it. Skip also applies to a command that all of them refuse with 408 or 429 for longer than
-                            `overdueAfter`. Default: Halt.
+                            What to do with a poison command, one that has exhausted `maxAttempts`. Halt: agents wait until you fix
+                            the application or skip the command with the annotation `decree.dev/skip`. Skip: the command is skipped
+                            automatically once it has halted every live agent of the class, unless any agent has ever advanced past
+                            it. Skip also applies to a command that all of them refuse with 408 or 429 for longer than
+                            `overdueAfter`. Default: Halt. See docs/guarantees.md#poison-commands.
                           enum:
                           - Halt
                           - Skip
@@ -254,8 +262,9 @@ spec:
                           x-kubernetes-list-type: set
                         stateCheck:
                           description: |-
-                            Compares the application's whole state across agents, also while they are idle, to detect lost state and writes
-                            that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`. Default: no check.
+                            Compares the application's whole state across agents, also while they are idle, to detect lost state and
+                            writes that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`.
+                            Default: no check. See docs/how-to/find-divergence.md#compare-the-state.
                           nullable: true
                           properties:
                             every:
@@ -332,12 +341,12 @@ spec:
                           properties:
                             maxBytes:
                               description: |-
-                                Maximum total size of their payloads before encoding, for example `64Ki`. A larger command is delivered
-                                alone. At most 1Mi. Default: 256Ki.
+                                Maximum total size of the payloads in one request before encoding, for example `64Ki`. A larger command
+                                is delivered alone. At most 1Mi. Default: 256Ki.
                               nullable: true
                               x-kubernetes-int-or-string: true
                             maxCommands:
-                              description: 'Maximum number of commands in one request. Default: 100.'
+                              description: 'Maximum number of commands in one request. Range: 1 to 500. Default: 100.'
                               format: int32
                               maximum: 500.0
                               minimum: 1.0
@@ -371,7 +380,9 @@ spec:
                                 nullable: true
                                 type: string
                               generate:
-                                description: A kind of generated value.
+                                description: |-
+                                  A value that the sidecar generates. UUID: a random UUID. Time: the receiving sidecar's clock, in RFC 3339
+                                  format.
                                 enum:
                                 - UUID
                                 - Time
@@ -379,8 +390,8 @@ spec:
                                 type: string
                               into:
                                 description: |-
-                                  JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
-                                  Missing parent objects are created.
+                                  JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the
+                                  client. Missing parent objects are created. The pointers of one list must not overlap.
                                 maxLength: 256
                                 minLength: 1
                                 pattern: ^/
@@ -458,9 +469,10 @@ spec:
                       type: string
                     localApi:
                       description: |-
-                        What the application may use under `spec.restrictLocalApi`, besides the status, barriers, counters, sets and
-                        upstreams. Commands: propose and look up commands, without `authorize`. Decisions: stream the whole log.
-                        Default: Commands with `apply`, and neither with `replicate`.
+                        Requires `spec.restrictLocalApi`. Lists what the application may use without a token, besides the
+                        status, barriers, counters, sets and upstreams. Commands: propose and look up commands, without
+                        `authorize`. Decisions: stream the whole log. Default: Commands with `apply`, and neither with
+                        `replicate`.
                       items:
                         description: Routes of a restricted local API that can be opened to the application.
                         enum:
@@ -472,8 +484,13 @@ spec:
                       type: array
                     receive:
                       description: |-
-                        Limits the commands that the class receives. It always receives those of its own clients, and the events of
-                        subscriptions to it. Changes are recorded in the log and apply from that position. Default: every command.
+                        Limits the commands that the class receives. It always receives those of its own clients, and the events
+                        of subscriptions to it. Any other command, including one from a Kafka producer, must match `types` or
+                        `rules`. Changes are recorded in the log and apply from that position. Default: every command.
+
+                        A class knows only the IDs of the commands that it has received, and reports others as `unknown`. If a
+                        client sends a command to another class and retries it at this one, this class applies it once, and the
+                        others ignore it as a duplicate.
                       nullable: true
                       properties:
                         rules:
@@ -505,8 +522,9 @@ spec:
                           type: array
                         types:
                           description: |-
-                            CloudEvents types, at most 32. Scheduled commands have the type dev.decree.schedule, and totals have
-                            dev.decree.totals.
+                            Exact CloudEvents types, at most 32. Decree's own are `dev.decree.schedule` for a scheduled command,
+                            `dev.decree.totals` for totals, `dev.decree.http` for a replicated request, and `dev.decree.command` for
+                            a command without a type.
                           items:
                             maxLength: 128
                             minLength: 1
@@ -521,7 +539,10 @@ spec:
                       nullable: true
                       properties:
                         authorize:
-                          description: 'Checks the client''s credentials before a request is ordered. Default: every request is ordered.'
+                          description: |-
+                            Checks the client's credentials before a request is ordered. Set exactly one of `path` and `url`, which
+                            name a forward-auth endpoint, and `jwt`. Default: every request is ordered. See
+                            docs/reference/http-api.md#authorization.
                           nullable: true
                           properties:
                             credentialHeaders:
@@ -563,8 +584,9 @@ spec:
                                   type: array
                                 issuer:
                                   description: |-
-                                    The exact `iss` claim. Default: the issuer of this cluster's ServiceAccount tokens, whose keys come from the
-                                    API server.
+                                    The exact `iss` claim. Default: the issuer of this cluster's ServiceAccount tokens, whose keys come from
+                                    the API server. If you add `jwt` without an issuer, existing pods with `automountServiceAccountToken:
+                                    false` refuse writes until you restart them.
                                   maxLength: 512
                                   minLength: 1
                                   nullable: true
@@ -615,7 +637,7 @@ spec:
                                 caSecret:
                                   description: |-
                                     Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
-                                    bundle.
+                                    bundle, which is enough for a public CA. The host name is always verified.
                                   nullable: true
                                   properties:
                                     key:
@@ -634,7 +656,9 @@ spec:
                                   - name
                                   type: object
                                 clientSecret:
-                                  description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                                  description: |-
+                                    Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                                    `tls.key`. Default: none.
                                   nullable: true
                                   properties:
                                     name:
@@ -661,9 +685,9 @@ spec:
                             rule: 'has(self.jwt) ? (!has(self.path) && !has(self.url)) : (has(self.path) != has(self.url))'
                         concurrency:
                           description: |-
-                            Maximum number of commands with different keys that are applied at the same time. Set it if and only if a rule
-                            has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128. Default: one command
-                            at a time.
+                            Maximum number of commands with different keys that are applied at the same time. Set it if and only if
+                            a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128.
+                            Default: one command at a time. See docs/how-to/concurrency.md.
                           format: int32
                           maximum: 128.0
                           minimum: 1.0
@@ -701,18 +725,23 @@ spec:
                         rules:
                           description: |-
                             Rules that select the requests that change application state, 1 to 32. Matching requests become
-                            commands. All others are proxied to the local application.
+                            commands. All others are proxied to the local application. See
+                            docs/reference/http-api.md#which-requests-are-replicated.
                           items:
                             description: Selects requests that become commands, by method and path.
                             properties:
                               compact:
                                 description: |-
-                                  Declares that a successful PUT replaces its resource and that unrelated paths are independent.
-                                  Snapshots then drop a PUT that a later one has overwritten, if only such PUTs lie between the two. Has no
-                                  effect without `spec.snapshots`. Default: false.
+                                  Declares that a successful PUT replaces its resource and that unrelated paths are independent. Snapshots
+                                  then drop a PUT that a later one has overwritten, if only such PUTs lie between the two. Requires PUT in
+                                  `methods`, and cannot be combined with the class's `snapshot`. Has no effect without `spec.snapshots`.
+                                  Default: false.
                                 type: boolean
                               digest:
-                                description: The part of each outcome that the digest covers.
+                                description: |-
+                                  The part of each response that is compared across agents: Outcome (status code and body), Status (status
+                                  code only) or None (no comparison). A rule's value overrides the class's `digest` for matching requests.
+                                  Changes are recorded in the log and apply from that position.
                                 enum:
                                 - Outcome
                                 - Status
@@ -731,7 +760,9 @@ spec:
                                 maxItems: 32
                                 type: array
                               enrich:
-                                description: Up to 16 values that are put into the JSON body of a matching request before it is ordered.
+                                description: |-
+                                  Up to 16 values that are put into the JSON body of a matching request before it is ordered. Each needs
+                                  either `generate` or `upstream`. See docs/how-to/upstreams.md#enrich-requests.
                                 items:
                                   description: One value to put into the body. Set exactly one of `generate` and `upstream`.
                                   properties:
@@ -744,7 +775,9 @@ spec:
                                       nullable: true
                                       type: string
                                     generate:
-                                      description: A kind of generated value.
+                                      description: |-
+                                        A value that the sidecar generates. UUID: a random UUID. Time: the receiving sidecar's clock, in RFC 3339
+                                        format.
                                       enum:
                                       - UUID
                                       - Time
@@ -752,8 +785,8 @@ spec:
                                       type: string
                                     into:
                                       description: |-
-                                        JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
-                                        Missing parent objects are created.
+                                        JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the
+                                        client. Missing parent objects are created. The pointers of one list must not overlap.
                                       maxLength: 256
                                       minLength: 1
                                       pattern: ^/
@@ -778,8 +811,8 @@ spec:
                                 type: array
                               except:
                                 description: |-
-                                  Up to 16 kinds of matching requests that only read, and are proxied instead of ordered. A request that cannot
-                                  be parsed or is ambiguous is ordered.
+                                  Up to 16 kinds of matching requests that only read, and are proxied instead of ordered. A request that
+                                  cannot be parsed or is ambiguous is ordered. See docs/reference/http-api.md#exceptions.
                                 items:
                                   description: Exempts requests from a rule, by the value of a header or of a field in a JSON body.
                                   properties:
@@ -823,16 +856,17 @@ spec:
                                 type: array
                               idempotent:
                                 description: |-
-                                  Declares that matching requests are safe to deliver twice, even if the first delivery takes effect
-                                  late, after subsequent requests. When a delivery is in doubt, the sidecar then retries it instead of
-                                  restarting and rebuilding the application. Changes are recorded in the log and apply from that
-                                  position. Default: false.
+                                  Declares that matching requests are safe to deliver twice, even if the first delivery takes effect late,
+                                  after subsequent requests. When a delivery is in doubt, the sidecar then retries it instead of
+                                  restarting and rebuilding the application. Changes are recorded in the log and apply from that position.
+                                  Default: false. See docs/guarantees.md#idempotent-commands.
                                 type: boolean
                               key:
                                 description: |-
-                                  Declares that matching requests with different keys share no state, not even a counter, and says where the key
-                                  is. Requires `concurrency`. The first matching rule decides. Changes are recorded in the log and apply from that
-                                  position. Default: no key, so each matching request runs alone.
+                                  Declares that matching requests with different keys share no state, not even a counter, and says where
+                                  the key is. Requires `concurrency`. Each wildcard in `pathPrefix` must stand for one whole segment. The
+                                  first matching rule decides. Changes are recorded in the log and apply from that position. Default: no
+                                  key, so each matching request runs alone. See docs/reference/keys.md.
                                 nullable: true
                                 properties:
                                   header:
@@ -913,9 +947,10 @@ spec:
                           type: object
                         storeHeaders:
                           description: |-
-                            Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with each
-                            command and delivered to the application. The log and its snapshots then hold these credentials. Default:
-                            `Authorization` and `Cookie` are dropped.
+                            Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with
+                            each command and delivered to the application. The log and its snapshots then hold these credentials.
+                            Headers that the sidecar always drops, and those in `authorize.identityHeaders`, cannot be listed.
+                            Default: `Authorization` and `Cookie` are dropped.
                           items:
                             maxLength: 256
                             minLength: 1
@@ -926,11 +961,17 @@ spec:
                       - rules
                       type: object
                     rollout:
-                      description: 'How a new revision of the application takes over. Default: it replays earlier commands.'
+                      description: |-
+                        How a new revision of the application takes over. Default: it replays earlier commands. See
+                        docs/how-to/rollouts.md.
                       nullable: true
                       properties:
                         initialState:
-                          description: Where the state of a new engine's pods comes from.
+                          description: |-
+                            Where the pods of a new engine get their state. EachPod: every pod starts with an empty state. FirstPod: one
+                            pod starts, and the others restore its snapshot. Use it if the application creates secrets, seed rows or
+                            timestamps at its first start. FirstPod requires the class's `snapshot`, cannot be combined with `startAt:
+                            Now`, and has an effect only when the engine is created. Default: EachPod.
                           enum:
                           - EachPod
                           - FirstPod
@@ -938,7 +979,8 @@ spec:
                           type: string
                         revision:
                           description: |-
-                            With Handover, the revision that should be active: the value of its pods' annotation `decree.dev/revision`.
+                            With Handover, the revision that should be active: the value of its pods' annotation
+                            `decree.dev/revision`. Required unless one Deployment or StatefulSet owns all pods of the class.
                             Default: the revision that the class's Deployment or StatefulSet is rolling out.
                           maxLength: 253
                           minLength: 1
@@ -966,8 +1008,9 @@ spec:
                       type: object
                     snapshot:
                       description: |-
-                        How the application's state is captured for `spec.snapshots`. Default: the commands themselves are
-                        stored and replayed; see `replicate.rules[].compact`.
+                        How the application's state is captured for snapshots. Requires `spec.snapshots`, and exactly one of
+                        `http` and `volume`. Default: the commands themselves are stored and replayed; see
+                        `replicate.rules[].compact`.
                       nullable: true
                       properties:
                         http:
@@ -1013,7 +1056,10 @@ spec:
                       - message: exactly one of snapshot.http and snapshot.volume must be set. For an application that supports neither, remove snapshot.
                         rule: has(self.http) != has(self.volume)
                     startAt:
-                      description: Where in the log a class starts.
+                      description: |-
+                        Where in the log a class starts. Beginning: the class applies the whole log. Now: it starts empty at the
+                        position where it is added. A class that you add to an existing engine requires Now. Cannot be changed.
+                        Default: Beginning. See docs/reference/lifecycle.md#add-a-class.
                       enum:
                       - Beginning
                       - Now
@@ -1041,7 +1087,7 @@ spec:
               conflictFree:
                 description: |-
                   Counters and sets in Redis. Agents update them without waiting for the log, and receive the merged
-                  values through it.
+                  values through it. See docs/how-to/counters-and-sets.md.
                 nullable: true
                 properties:
                   aggregateEvery:
@@ -1063,8 +1109,8 @@ spec:
                       properties:
                         key:
                           description: |-
-                            The Redis hash that holds the counter, with one field per writer. Default:
-                            `decree:NAMESPACE:ENGINE:counter:NAME`.
+                            The Redis hash that holds the counter, with one field per writer. Must be unique across counters.
+                            Default: `decree:NAMESPACE:ENGINE:counter:NAME`.
                           maxLength: 512
                           minLength: 1
                           nullable: true
@@ -1108,7 +1154,7 @@ spec:
                     description: The Redis server that the agents share.
                     properties:
                       secret:
-                        description: 'The Secret with the password. Default: no authentication.'
+                        description: 'The Secret with the password and, for an ACL user, the key `username`. Default: no authentication.'
                         nullable: true
                         properties:
                           name:
@@ -1173,7 +1219,7 @@ spec:
                           caSecret:
                             description: |-
                               Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
-                              bundle.
+                              bundle, which is enough for a public CA. The host name is always verified.
                             nullable: true
                             properties:
                               key:
@@ -1193,7 +1239,9 @@ spec:
                             - name
                             type: object
                           clientSecret:
-                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
                             nullable: true
                             properties:
                               name:
@@ -1208,8 +1256,8 @@ spec:
                         type: object
                       url:
                         description: |-
-                          `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS. The port and the database are optional. With
-                          `sentinel`, the address is that of a Sentinel.
+                          `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS. The port and the database are optional, and
+                          credentials are not allowed. With `sentinel`, the address is that of a Sentinel.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
@@ -1239,14 +1287,15 @@ spec:
                 type: object
               events:
                 description: |-
-                  Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order. Requires
-                  `kafka`. Default: no events.
+                  Writes the outcome of each command to a Kafka topic, exactly once for each class and in log order.
+                  Requires `kafka`. Default: no events. See docs/how-to/subscriptions.md#to-kafka.
                 nullable: true
                 properties:
                   topic:
                     description: |-
-                      Name of the events topic on the brokers in `spec.kafka`, at most 241 characters. The operator creates it, and
-                      a second topic with the suffix `.cursors`. Default: `decree.NAMESPACE.NAME.events`.
+                      Name of the events topic on the brokers in `spec.kafka`, at most 241 characters. The operator creates
+                      it, and a second topic with the suffix `.cursors`. Cannot be changed while `events` is set. Default:
+                      `decree.NAMESPACE.NAME.events`.
                     maxLength: 241
                     minLength: 1
                     nullable: true
@@ -1276,9 +1325,9 @@ spec:
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1m')
                   maxLag:
                     description: |-
-                      An agent whose lag is above this value is not ready while at least half of its class keeps up. The operator
-                      evicts it if the lag is not shrinking. Range: 1s to 24h, or 0s to turn both off. Default: 5s with
-                      `spec.snapshots`, otherwise off.
+                      An agent whose lag is above this value is not ready while at least half of its class keeps up. The
+                      operator evicts it if the lag is not shrinking. Range: 1s to 24h, or 0s to turn both off. Default: 5s
+                      with `spec.snapshots`, otherwise off. See docs/concepts.md#readiness-on-lag.
                     maxLength: 16
                     nullable: true
                     type: string
@@ -1312,22 +1361,29 @@ spec:
                 type: object
               import:
                 description: |-
-                  Starts the engine from an export. It accepts no write until the import is complete. Cannot be added or removed
-                  after creation.
+                  Starts the engine from an export. With `import: {}`, the engine waits for `decree import`. With `s3`,
+                  its sidecars download the export. Cannot be added or removed after creation. See docs/how-to/backup.md.
+
+                  The engine accepts no write until the import is complete. It is `Ready` meanwhile, but its pods are not.
                 nullable: true
                 properties:
                   firstPosition:
                     description: |-
-                      The position at which this engine's own log starts. It must be at least the number that `decree export` prints,
-                      so that positions never go back. `decree import` sets it if it is missing. Cannot be changed once it is set.
-                      Range: 1 to 4503599627370496.
+                      The position at which this engine's own log starts. It must be at least the number that `decree export`
+                      prints, so that positions never go back. Required with `s3`. Otherwise `decree import` sets it if it is
+                      missing, and a Raft group does not start before then. Range: 1 to 4503599627370496.
+
+                      It cannot be changed once it is set. Keep it, also if you recreate the engine. On Kafka and Pulsar, an
+                      entry's position is its offset plus this number.
                     format: int64
                     maximum: 4503599627370496.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   s3:
-                    description: The export as an object in S3, which the sidecars download. Can be removed once the import is complete.
+                    description: |-
+                      The export as an object in S3, which the sidecars download. Once the import is complete, you can remove
+                      this field. Do so before you delete its Secrets.
                     nullable: true
                     properties:
                       bucket:
@@ -1345,7 +1401,7 @@ spec:
                         - message: import.s3.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the access key in import.s3.secret.
                           rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
                       key:
-                        description: The object's key, for example `backups/policy.decree`.
+                        description: The object's key, for example `backups/policy.decree`. No segment may be empty, `.` or `..`.
                         maxLength: 1024
                         minLength: 1
                         type: string
@@ -1381,7 +1437,7 @@ spec:
                           caSecret:
                             description: |-
                               Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
-                              bundle.
+                              bundle, which is enough for a public CA. The host name is always verified.
                             nullable: true
                             properties:
                               key:
@@ -1401,7 +1457,9 @@ spec:
                             - name
                             type: object
                           clientSecret:
-                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
                             nullable: true
                             properties:
                               name:
@@ -1428,7 +1486,8 @@ spec:
                 description: |-
                   Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
                   `consensusGroup`, the cluster only hosts the proposals, decisions and events topics. At least one of
-                  `kafka`, `consensusGroup` and `pulsar` is required.
+                  `kafka`, `consensusGroup` and `pulsar` is required. All Secrets must be in the engine's namespace. For
+                  examples and the ACLs, see docs/how-to/kafka.md.
                 nullable: true
                 properties:
                   admin:
@@ -1453,7 +1512,7 @@ spec:
                             - OAUTHBEARER
                             type: string
                           oauth:
-                            description: The OpenID Connect provider, with the mechanism OAUTHBEARER.
+                            description: The OpenID Connect provider. Required with the mechanism OAUTHBEARER.
                             nullable: true
                             properties:
                               audience:
@@ -1486,7 +1545,9 @@ spec:
                               extensions:
                                 additionalProperties:
                                   type: string
-                                description: SASL extensions that are sent to the brokers with the token. Names consist of letters.
+                                description: |-
+                                  SASL extensions that are sent to the brokers with the token, such as Confluent Cloud's `logicalCluster`
+                                  and `identityPoolId`. Names consist of letters.
                                 type: object
                               scope:
                                 description: 'Scopes to request, separated by spaces. Default: none.'
@@ -1623,10 +1684,11 @@ spec:
                   deletionPolicy:
                     default: Retain
                     description: |-
-                      What happens to the topics when the engine is deleted. Retain: they are kept, and a new engine with
-                      the same name resumes from them. Delete: a log topic that this engine created is deleted, along with
-                      its heartbeats topic and consumer groups. The operator retries for two minutes and then leaves them in
-                      place. Delete cannot be combined with `topic.adopt`. Default: Retain.
+                      What happens to the topics when the engine is deleted. Retain: they are kept, and a new engine with the
+                      same name resumes from them. Delete: a log topic that this engine created is deleted, along with its
+                      heartbeats topic and consumer groups. The operator retries for two minutes and then leaves them in
+                      place. Delete cannot be combined with `topic.adopt`. Default: Retain. See
+                      docs/reference/lifecycle.md#deletion.
                     enum:
                     - Retain
                     - Delete
@@ -1655,7 +1717,7 @@ spec:
                         - OAUTHBEARER
                         type: string
                       oauth:
-                        description: The OpenID Connect provider, with the mechanism OAUTHBEARER.
+                        description: The OpenID Connect provider. Required with the mechanism OAUTHBEARER.
                         nullable: true
                         properties:
                           audience:
@@ -1688,7 +1750,9 @@ spec:
                           extensions:
                             additionalProperties:
                               type: string
-                            description: SASL extensions that are sent to the brokers with the token. Names consist of letters.
+                            description: |-
+                              SASL extensions that are sent to the brokers with the token, such as Confluent Cloud's `logicalCluster`
+                              and `identityPoolId`. Names consist of letters.
                             type: object
                           scope:
                             description: 'Scopes to request, separated by spaces. Default: none.'
@@ -1746,8 +1810,8 @@ spec:
                       rule: (self.mechanism == 'OAUTHBEARER') == has(self.oauth)
                   tls:
                     description: |-
-                      Enables TLS for the agents' broker connections. Broker host names are always verified. Default: no
-                      TLS.
+                      Enables TLS for the agents' broker connections. `tls: {}` is enough for a public CA. Broker host names
+                      are always verified. Default: no TLS.
                     nullable: true
                     properties:
                       caSecret:
@@ -1817,24 +1881,33 @@ spec:
                         default: false
                         description: |-
                           Allows the engine to adopt an existing topic that belongs to no engine. The topic must have one
-                          partition. Its records become commands, and the operator applies the settings that a log requires.
-                          Also allows adopting the log of an engine with the same namespace and name in another Kubernetes
-                          cluster; that engine and all its agents must be permanently gone. Default: false.
+                          partition. Its records become commands, and the operator applies the settings that a log requires. Also
+                          allows adopting the log of an engine with the same namespace and name in another Kubernetes cluster;
+                          that engine and all its agents must be permanently gone. Default: false. See
+                          docs/reference/lifecycle.md#existing-topics.
                         type: boolean
                       config:
                         additionalProperties:
                           x-kubernetes-int-or-string: true
                         description: |-
-                          Additional Kafka topic settings as strings or integers, at most 64. Decree manages `cleanup.policy`,
-                          `retention.ms`, `retention.bytes`, `unclean.leader.election.enable` and `message.timestamp.type`, so these
-                          are not allowed.
+                          Additional Kafka topic settings as strings or integers, at most 64. `cleanup.policy`, `retention.ms`,
+                          `retention.bytes`, `unclean.leader.election.enable` and `message.timestamp.type` are not allowed,
+                          because other values than Decree's could lose or reorder entries.
+
+                          `min.insync.replicas` must be from 1 to `replicationFactor`, because a higher value would fail every
+                          write.
+
+                          `max.message.bytes` must be from 1048576 to 16777216, because agents batch small commands up to 1 MiB,
+                          and void those above 16 MiB. If you raise `replicate.maxBodySize`, the minimum is that size plus 64 KiB.
                         maxProperties: 64
                         type: object
                         x-kubernetes-validations:
                         - message: cleanup.policy, retention.ms, retention.bytes, unclean.leader.election.enable and message.timestamp.type are managed by Decree, because other values could lose or reorder entries. Remove them from topic.config.
                           rule: '!(''cleanup.policy'' in self) && !(''retention.ms'' in self) && !(''retention.bytes'' in self) && !(''unclean.leader.election.enable'' in self) && !(''message.timestamp.type'' in self)'
                       name:
-                        description: 'Name of the log topic, at most 237 characters. Immutable. Default: `decree.NAMESPACE.NAME`.'
+                        description: |-
+                          Name of the log topic, at most 237 characters. Must not end in `.heartbeats`. Immutable. Default:
+                          `decree.NAMESPACE.NAME`.
                         maxLength: 237
                         minLength: 1
                         nullable: true
@@ -1856,8 +1929,9 @@ spec:
                   rule: '!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == ''Delete'')'
               pulsar:
                 description: |-
-                  Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be combined
-                  with `kafka`, `consensusGroup` or `events`, and cannot be added or removed after creation.
+                  Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be
+                  combined with `kafka`, `consensusGroup`, `events` or `snapshots.trimLog`, and cannot be added or removed
+                  after creation. With Pulsar, `replicate.maxBodySize` may be at most 4Mi. See docs/how-to/pulsar.md.
                 nullable: true
                 properties:
                   adminToken:
@@ -1976,7 +2050,7 @@ spec:
                 - message: pulsar.tls requires a serviceUrl that begins with pulsar+ssl://.
                   rule: '!has(self.tls) || self.serviceUrl.startsWith(''pulsar+ssl://'')'
               quota:
-                description: Rate limits for each agent's proposals.
+                description: 'Rate limits for each agent''s proposals. Default: no limits. See docs/how-to/quotas.md.'
                 nullable: true
                 properties:
                   bytesPerSecond:
@@ -1994,8 +2068,9 @@ spec:
                 type: object
               readOnly:
                 description: |-
-                  Refuses all writes, while reads continue. The condition `ReadOnly` is true once that is in the log. Default:
-                  false.
+                  Refuses all writes with 503, while reads continue. The condition `ReadOnly` is true once that is in the
+                  log, and the agents have finished the earlier commands. Default: false. See
+                  docs/reference/lifecycle.md#read-only-mode.
                 type: boolean
               restrictLocalApi:
                 description: |-
@@ -2003,7 +2078,9 @@ spec:
                   require the token in the Secret `decree-ENGINE.api`. Default: false.
                 type: boolean
               schedules:
-                description: Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
+                description: |-
+                  Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
+                  See docs/how-to/schedules.md.
                 items:
                   description: Proposes one command for each due time.
                   properties:
@@ -2013,7 +2090,7 @@ spec:
                       minLength: 1
                       type: string
                     name:
-                      description: A DNS label that names the schedule in its commands' IDs.
+                      description: A DNS label that names the schedule in its commands' IDs. Must be unique in the engine.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2096,7 +2173,8 @@ spec:
                   resources:
                     description: |-
                       Resource requests and limits of the sidecar. If unset or empty, the operator's defaults are used (Helm
-                      value `sidecar.resources`).
+                      value `sidecar.resources`). By default, the chart requests 20m CPU and 40Mi, and sets limits of 1 CPU
+                      and 128Mi.
                     nullable: true
                     properties:
                       claims:
@@ -2150,7 +2228,7 @@ spec:
               snapshots:
                 description: |-
                   Takes snapshots, so that recovery time and disk use follow the size of the state instead of the length
-                  of the log. Default: no snapshots.
+                  of the log. Default: no snapshots. See docs/how-to/snapshots.md.
                 nullable: true
                 properties:
                   every:
@@ -2163,7 +2241,9 @@ spec:
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')
                   everyCommands:
                     default: 10000
-                    description: 'A snapshot is taken after this many commands. Minimum: 1. Default: 10000.'
+                    description: |-
+                      A snapshot is taken after this many commands. Void entries count too, as do read barriers on Kafka.
+                      Minimum: 1. Default: 10000.
                     format: int64
                     minimum: 1.0
                     type: integer
@@ -2196,8 +2276,8 @@ spec:
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')
                   s3:
                     description: |-
-                      The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a
-                      group keep snapshots on their own volumes.
+                      The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a group
+                      keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
                     nullable: true
                     properties:
                       bucket:
@@ -2248,7 +2328,7 @@ spec:
                           caSecret:
                             description: |-
                               Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
-                              bundle.
+                              bundle, which is enough for a public CA. The host name is always verified.
                             nullable: true
                             properties:
                               key:
@@ -2268,7 +2348,9 @@ spec:
                             - name
                             type: object
                           clientSecret:
-                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
                             nullable: true
                             properties:
                               name:
@@ -2292,7 +2374,9 @@ spec:
                     type: boolean
                 type: object
               subscriptions:
-                description: Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16.
+                description: |-
+                  Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16. See
+                  docs/how-to/subscriptions.md.
                 items:
                   description: Sends a class's events to another class or to an HTTP endpoint, in log order.
                   properties:
@@ -2348,7 +2432,9 @@ spec:
                       nullable: true
                       type: integer
                     name:
-                      description: A DNS label. Changing it, `from.class` or `to.class` starts a new subscription and discards unsent events.
+                      description: |-
+                        A DNS label that is unique in the engine. Changing it, `from.class` or `to.class` starts a new
+                        subscription and discards unsent events.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2360,7 +2446,7 @@ spec:
                       nullable: true
                       type: boolean
                     to:
-                      description: Where to send them.
+                      description: Where to send the events. Set exactly one of `upstream` and `class`.
                       properties:
                         class:
                           description: The class that receives each event as a command, exactly once.
@@ -2369,7 +2455,9 @@ spec:
                           nullable: true
                           type: string
                         contentMode:
-                          description: The content modes of CloudEvents in HTTP.
+                          description: |-
+                            How a request carries the event. Binary: the attributes are `ce-` headers, and the body is the data.
+                            Structured: the body is the whole CloudEvent in JSON. Only with `upstream`. Default: Binary.
                           enum:
                           - Binary
                           - Structured
@@ -2389,8 +2477,9 @@ spec:
                           properties:
                             key:
                               description: |-
-                                Key in the Secret. Its value is `whsec_` followed by the signing key in base64. During a rotation, list the old
-                                and the new secret, separated by a space.
+                                Key in the Secret. Its value is `whsec_` followed by the signing key in base64. During a rotation, list
+                                the old and the new secret, separated by a space. It can hold up to four secrets, each of which adds a
+                                signature.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -2426,7 +2515,9 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               telemetry:
-                description: Exports a trace of each command with OpenTelemetry.
+                description: |-
+                  Exports a trace of each command with OpenTelemetry. These fields override the variables in
+                  `sidecar.env`. See docs/how-to/monitor.md#trace-commands.
                 nullable: true
                 properties:
                   otlp:
@@ -2459,7 +2550,9 @@ spec:
                         - secret
                         type: object
                       protocol:
-                        description: An OTLP transport.
+                        description: |-
+                          The OTLP transport: `grpc` or `http/protobuf`. Default: the value of `OTEL_EXPORTER_OTLP_PROTOCOL`. Without
+                          that, it is `http/protobuf` if the endpoint has port 4318 or a path, and otherwise `grpc`.
                         enum:
                         - grpc
                         - http/protobuf
@@ -2472,7 +2565,7 @@ spec:
                           caSecret:
                             description: |-
                               Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
-                              bundle.
+                              bundle, which is enough for a public CA. The host name is always verified.
                             nullable: true
                             properties:
                               key:
@@ -2492,7 +2585,9 @@ spec:
                             - name
                             type: object
                           clientSecret:
-                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
                             nullable: true
                             properties:
                               name:
@@ -2521,7 +2616,9 @@ spec:
                 - otlp
                 type: object
               upstreams:
-                description: Services that the application calls through the sidecar's circuit breakers, at most 32.
+                description: |-
+                  Services that the application calls through the sidecar's circuit breakers, at most 32. See
+                  docs/how-to/upstreams.md#configure-an-upstream.
                 items:
                   description: A service that the application calls at `http://127.0.0.1:7070/v1/upstreams/{name}`.
                   properties:
@@ -2588,9 +2685,9 @@ spec:
                       type: string
                     record:
                       description: |-
-                        Records the calls that an application makes while it applies a command. One agent makes each call, and every
-                        replica and every replay gets its response from the log. Changes are recorded in the log and apply from that
-                        position. Default: false.
+                        Records the calls that an application makes while it applies a command. One agent makes each call, and
+                        every replica and every replay gets its response from the log. Changes are recorded in the log and apply
+                        from that position. Default: false. See docs/how-to/upstreams.md#record-calls.
                       type: boolean
                     sigv4:
                       description: Signs each call with AWS Signature Version 4, in place of the application's own signature.
@@ -2643,7 +2740,7 @@ spec:
                         caSecret:
                           description: |-
                             Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
-                            bundle.
+                            bundle, which is enough for a public CA. The host name is always verified.
                           nullable: true
                           properties:
                             key:
@@ -2662,7 +2759,9 @@ spec:
                           - name
                           type: object
                         clientSecret:
-                          description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                          description: |-
+                            Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                            `tls.key`. Default: none.
                           nullable: true
                           properties:
                             name:
@@ -2676,7 +2775,7 @@ spec:
                           type: object
                       type: object
                     url:
-                      description: The base URL, `http://` or `https://`, with an optional path.
+                      description: The base URL, `http://` or `https://`, with an optional path, and without credentials or a query.
                       maxLength: 512
                       type: string
                       x-kubernetes-validations:
@@ -2740,7 +2839,9 @@ spec:
             - message: agents[].snapshot requires spec.snapshots. Set spec.snapshots, or remove agents[].snapshot.
               rule: has(self.snapshots) || self.agents.all(a, !has(a.snapshot))
           status:
-            description: Observed state of an engine.
+            description: |-
+              Observed state of an engine. Positions and lag are refreshed at most every 30 seconds, so use the metrics
+              for current values.
             nullable: true
             properties:
               agents:
@@ -2790,8 +2891,9 @@ spec:
                 type: object
               attempts:
                 description: |-
-                  Attempt counts for commands that caused pod evictions. Stored here so that counting survives an
-                  operator restart.
+                  Attempt counts for commands that caused pod evictions. Stored here so that counting survives an operator
+                  restart. Evictions for a command stop at `app.maxAttempts`. With `concurrency`, another command may have
+                  caused the first crash, so they stop one attempt later, and not before the third.
                 items:
                   description: Number of attempts at one command that ended in a pod eviction.
                   properties:
@@ -2824,7 +2926,9 @@ spec:
                 type: array
               conditions:
                 default: []
-                description: The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree.
+                description: |-
+                  The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus conditions specific to Decree. See
+                  docs/troubleshooting.md.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2937,7 +3041,9 @@ spec:
                     type: integer
                 type: object
               rollouts:
-                description: The revisions of each class that uses handovers, or has had one.
+                description: |-
+                  The revisions of each class that uses handovers, or has had a handover, a resync or a shared first
+                  start.
                 items:
                   description: The revisions of a class that uses handovers, or has had one.
                   properties:
@@ -3009,7 +3115,9 @@ spec:
                   type: object
                 type: array
               snapshots:
-                description: The newest snapshot of each class that has one, as last reported by the agents.
+                description: |-
+                  The newest snapshot of each class that has one, as last reported by the agents. `kubectl get -o wide`
+                  shows the age of the first one.
                 items:
                   description: The newest snapshot of a class.
                   properties:
@@ -3039,18 +3147,20 @@ spec:
                   type: object
                 type: array
               subscriptions:
-                description: The progress of each subscription, as last reported by the agents.
+                description: |-
+                  The progress of each subscription, as last reported by the agents. The counts can lag by about 30
+                  seconds.
                 items:
                   description: The progress of a subscription.
                   properties:
                     backlog:
                       default: 0
-                      description: How many of them wait for the endpoint.
+                      description: Number of events that wait for the endpoint.
                       format: int64
                       type: integer
                     events:
                       default: 0
-                      description: Number of events that it has appended to the log.
+                      description: Number of events that the subscription has appended to the log.
                       format: int64
                       type: integer
                     name:
@@ -3059,7 +3169,7 @@ spec:
                       type: string
                     refused:
                       default: 0
-                      description: How many of them were passed over, and have not been sent again.
+                      description: Number of events that were refused or skipped, and have not been sent again.
                       format: int64
                       type: integer
                   type: object
@@ -3184,16 +3294,18 @@ spec:
         description: A ConsensusGroup is the Raft group that an engine's sidecars form to order its commands.
         properties:
           spec:
-            description: Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members.
+            description: |-
+              Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members. See
+              docs/how-to/raft.md.
             properties:
               durability:
                 description: |-
                   When a command is acknowledged and applied. Quorum: once a majority of voters has it on disk. Published:
-                  once it is also on the decisions topic. The value is fixed when the group bootstraps and is shown in
-                  `status.genesis`; a later change is reported but not applied. Default: Published if `publish` is set with
-                  the ExactlyOnce guarantee and all members use ephemeral storage, otherwise Quorum. Setting only the
-                  engine's `spec.kafka` does not select Published, because Published blocks writes while Kafka is
-                  unavailable.
+                  once it is also on the decisions topic, which requires the engine's `spec.kafka`. The value is fixed when
+                  the group bootstraps and is shown in `status.genesis`; a later change is reported but not applied. Default:
+                  Published if `publish` is set with the ExactlyOnce guarantee and all members use ephemeral storage,
+                  otherwise Quorum. Setting only the engine's `spec.kafka` does not select Published, because Published blocks
+                  writes while Kafka is unavailable. See docs/guarantees.md#durability.
                 enum:
                 - Quorum
                 - Published
@@ -3212,8 +3324,9 @@ spec:
               heartbeatInterval:
                 default: 100ms
                 description: |-
-                  Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to
-                  20s, and at most a third of `electionTimeout`. Default: 100ms.
+                  Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to 20s,
+                  and at most a third of `electionTimeout`, so that one late heartbeat cannot depose the leader. Default:
+                  100ms.
                 maxLength: 16
                 type: string
                 x-kubernetes-validations:
@@ -3221,16 +3334,16 @@ spec:
                   rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('20ms') && duration(self) <= duration('20s')
               ingest:
                 description: |-
-                  Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Uses the
-                  engine's `spec.kafka`. Default: disabled.
+                  Also accepts proposals from a Kafka topic, so that any Kafka client can propose commands. Requires the
+                  engine's `spec.kafka`. Default: disabled. See docs/how-to/kafka.md#use-kafka-with-a-raft-group.
                 nullable: true
                 properties:
                   topic:
                     description: |-
                       Name of the proposals topic, created with one partition if missing. Every record becomes a command, so
                       anyone who can write to the topic can propose. Records that expire before they are ingested are lost;
-                      retention is one week unless you set `retention.ms` on the topic. Default:
-                      `decree.NAMESPACE.ENGINE.proposals`.
+                      retention is one week unless you set `retention.ms` on the topic. Must differ from `publish.topic`.
+                      Default: `decree.NAMESPACE.ENGINE.proposals`.
                     maxLength: 249
                     minLength: 1
                     nullable: true
@@ -3239,7 +3352,7 @@ spec:
                 type: object
               publish:
                 description: |-
-                  Publishes every log entry to a Kafka topic, in order. Uses the engine's `spec.kafka`. Default:
+                  Publishes every log entry to a Kafka topic, in order. Requires the engine's `spec.kafka`. Default:
                   disabled, unless `durability` is Published.
                 nullable: true
                 properties:
@@ -3267,9 +3380,9 @@ spec:
               voters:
                 default: 3
                 description: |-
-                  Desired number of voting members: 1, 3, 5 or 7. The group has fewer while there are not enough agents.
-                  Additional agents are learners, which can replace a voter. Even numbers are rejected because they add
-                  no fault tolerance. Default: 3.
+                  Desired number of voting members: 1, 3, 5 or 7. Three tolerate the loss of one, and five the loss of
+                  two. The group has fewer while there are not enough agents. Additional agents are learners, which can
+                  replace a voter. Even numbers are rejected because they add no fault tolerance. Default: 3.
                 format: int32
                 maximum: 7.0
                 minimum: 1.0
@@ -3284,19 +3397,21 @@ spec:
             - message: ingest.topic and publish.topic must differ, or every decision would be ingested again as a proposal
               rule: '!has(self.ingest) || !has(self.ingest.topic) || !has(self.publish) || !has(self.publish.topic) || self.ingest.topic != self.publish.topic'
           status:
-            description: Observed state of a group.
+            description: |-
+              Observed state of a group. Do not edit `genesis` or `members`. The operator needs them to tell a new group
+              from one that lost its quorum.
             nullable: true
             properties:
               committed:
-                description: Last committed position.
+                description: Last committed position. It can lag by about 30 seconds.
                 format: int64
                 nullable: true
                 type: integer
               conditions:
                 default: []
                 description: |-
-                  The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus `Quorum` and other conditions
-                  specific to Decree.
+                  The kstatus conditions `Ready`, `Reconciling` and `Stalled`, plus `Quorum` and other conditions specific
+                  to Decree. See docs/troubleshooting.md.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -3378,7 +3493,9 @@ spec:
                     type: integer
                   base:
                     default: 0
-                    description: Base position. An entry's position is the base plus its Raft index.
+                    description: |-
+                      Base position. An entry's position is the base plus its Raft index. The first epoch has 0, or the
+                      engine's `import.firstPosition`.
                     format: int64
                     type: integer
                   durability:
@@ -3401,7 +3518,7 @@ spec:
                     type: string
                   incarnation:
                     default: ''
-                    description: Incarnation (epoch ID) of the log.
+                    description: Incarnation (epoch ID) of the log. Recovery from a lost quorum starts a new one.
                     type: string
                   lost:
                     description: The data loss that was accepted when this epoch replaced the previous one.
