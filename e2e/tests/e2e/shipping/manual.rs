@@ -94,6 +94,18 @@ fn the_links_in_messages_and_charts_resolve() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs ruff and mypy: cargo verify"]
+fn the_books_preprocessor_passes_the_linter_and_the_type_checker() -> Result<()> {
+    let parts = Parts::locate()?;
+    parts.ensure_python_tools(&Progress::new())?;
+    let script = tools::path("docs/root_pages.py");
+    tools::run(Command::new(parts.python_tools.join("bin/ruff")).args(["check", "--no-cache"]).arg(&script))?;
+    let mut mypy = Command::new("python3");
+    mypy.args(["-m", "mypy", "--strict"]).arg(&script).env("PYTHONPATH", &parts.python_tools);
+    tools::run(mypy.envs(parts.mypy_cache("book"))).map(drop)
+}
+
+#[test]
 fn a_link_to_the_manual_ends_before_punctuation() {
     let text = "See docs/README.md. Or (docs/how-to/raft.md#storage), docs/concepts.md#{}, not docs/ui.png.";
     let links = ["docs/README.md", "docs/how-to/raft.md#storage", "docs/concepts.md"];
