@@ -8,7 +8,7 @@ spec:
   - class: app
     app:
       port: 8000
-      deterministic: {runtime: Python, generator: 5}    # as --deterministic
+      deterministic: {runtime: Python}                  # as --deterministic
       stateCheck: {path: /state}                        # compare the copies' state
     replicate:
       rules: [{methods: [POST], pathPrefix: /payments}] # as --replicate
