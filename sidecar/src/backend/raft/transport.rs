@@ -2,6 +2,7 @@
 
 pub mod addresses;
 mod channel;
+mod endpoint;
 pub mod handler;
 pub mod http;
 pub mod network;

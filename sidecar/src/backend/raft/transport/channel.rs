@@ -8,7 +8,7 @@ use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use super::network::MemberClient;
+use super::endpoint::Endpoint;
 use super::rpc::{Error, RpcRequest, RpcResponse, RpcStream};
 use crate::backend::raft::types::{AppendRequest, AppendResponse};
 
@@ -16,7 +16,7 @@ use crate::backend::raft::types::{AppendRequest, AppendResponse};
 const OPEN_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Channel<'c> {
-    client: &'c MemberClient,
+    endpoint: &'c Endpoint,
     /// Timeout for a separate request without entries.
     empty_timeout: Duration,
     /// The separate requests in flight. There are none while `stream` is set.
@@ -27,8 +27,8 @@ pub(super) struct Channel<'c> {
 }
 
 impl<'c> Channel<'c> {
-    pub(super) fn new(client: &'c MemberClient, empty_timeout: Duration) -> Self {
-        Self { client, empty_timeout, requests: FuturesOrdered::new(), stream: None, next_open: None }
+    pub(super) fn new(endpoint: &'c Endpoint, empty_timeout: Duration) -> Self {
+        Self { endpoint, empty_timeout, requests: FuturesOrdered::new(), stream: None, next_open: None }
     }
 
     /// Whether appends arrive in the order in which they are sent.
@@ -51,16 +51,16 @@ impl<'c> Channel<'c> {
             self.next_open = Some(Instant::now());
         } else if self.should_drain() {
             self.stream = None;
-            self.stream = self.client.open_stream().await;
+            self.stream = self.endpoint.open_stream().await;
             self.next_open = Some(Instant::now() + OPEN_INTERVAL);
         }
     }
 
     pub(super) fn send(&mut self, request: AppendRequest) -> Result<(), Error> {
         match &mut self.stream {
-            Some(stream) => stream.send(self.client.envelope(RpcRequest::Append(request))),
+            Some(stream) => stream.send(self.endpoint.envelope(RpcRequest::Append(request))),
             None => {
-                self.requests.push_back(self.client.append(request, self.empty_timeout).boxed());
+                self.requests.push_back(self.endpoint.append(request, self.empty_timeout).boxed());
                 Ok(())
             }
         }
@@ -75,7 +75,7 @@ impl<'c> Channel<'c> {
                 .await
                 .unwrap_or_else(|| Err(Error::NotSent("no append is in flight".into())));
         };
-        match timeout_at(since + self.client.append_timeout(), stream.receive()).await {
+        match timeout_at(since + self.endpoint.append_timeout, stream.receive()).await {
             Ok(Ok(RpcResponse::Append(response))) => Ok(response),
             Ok(Ok(other)) => Err(Error::unexpected(&other)),
             Ok(Err(error)) => Err(error),

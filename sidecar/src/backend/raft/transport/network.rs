@@ -11,8 +11,9 @@ use openraft::network::RPCOption;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::channel::Channel;
+use super::endpoint::Endpoint;
 use super::pipeline;
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
+use super::rpc::{Error, RaftTransport, RpcRequest, RpcResponse};
 use crate::backend::raft::types::{
     AppendRequest, AppendResponse, AppendResult, Member, MemberId, Snapshot, SnapshotResponse,
     TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
@@ -36,17 +37,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = MemberClient;
 
     async fn new_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
-        MemberClient { network: self.clone(), to, member: member.clone() }
+        let Self { incarnation, from, ask: transport, patience: append_timeout } = self.clone();
+        MemberClient(Endpoint { incarnation, from, to, member: member.clone(), transport, append_timeout })
     }
 }
 
 /// The RPC client for one member.
 #[derive(Debug)]
-pub struct MemberClient {
-    network: Network,
-    to: MemberId,
-    member: Member,
-}
+pub struct MemberClient(Endpoint);
 
 type RpcFailure = RPCError<TypeConfig>;
 
@@ -60,39 +58,6 @@ impl From<Error> for RpcFailure {
     }
 }
 
-impl MemberClient {
-    pub(super) fn envelope(&self, request: RpcRequest) -> RpcEnvelope {
-        let Network { incarnation, from, .. } = &self.network;
-        RpcEnvelope { incarnation: incarnation.clone(), from: *from, to: self.to, question: request }
-    }
-
-    /// Timeout for an append with entries.
-    pub(super) fn append_timeout(&self) -> Duration {
-        self.network.patience
-    }
-
-    async fn call(&self, request: RpcRequest, limit: Duration) -> Result<RpcResponse, Error> {
-        self.network.ask.ask(&self.member, self.envelope(request), limit).await
-    }
-
-    /// Sends an `AppendEntries` RPC as a separate request. `limit` applies only if it has no entries.
-    pub(super) async fn append(
-        &self,
-        request: AppendRequest,
-        limit: Duration,
-    ) -> Result<AppendResponse, Error> {
-        let limit = if request.entries.is_empty() { limit } else { self.append_timeout() };
-        match self.call(RpcRequest::Append(request), limit).await? {
-            RpcResponse::Append(response) => Ok(response),
-            other => Err(Error::unexpected(&other)),
-        }
-    }
-
-    pub(super) async fn open_stream(&self) -> Option<Box<dyn RpcStream>> {
-        self.network.ask.open_stream(self.to, &self.member, self.append_timeout()).await
-    }
-}
-
 // Use the hard TTL, which is how long openraft waits for a response. The soft TTL is a quarter shorter.
 impl RaftNetworkV2<TypeConfig> for MemberClient {
     type SnapshotData = ();
@@ -102,7 +67,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: AppendRequest,
         option: RPCOption,
     ) -> Result<AppendResponse, RpcFailure> {
-        Ok(self.append(request, option.hard_ttl()).await?)
+        Ok(self.0.append(request, option.hard_ttl()).await?)
     }
 
     fn stream_append<'s, S>(
@@ -113,12 +78,12 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let responses = pipeline::responses(requests, Channel::new(self, option.hard_ttl()));
+        let responses = pipeline::responses(requests, Channel::new(&self.0, option.hard_ttl()));
         Box::pin(async { Ok(responses.err_into().boxed()) })
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcFailure> {
-        match self.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
+        match self.0.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -129,7 +94,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse, RpcFailure> {
-        match self.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
+        match self.0.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -142,7 +107,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        let call = self.call(RpcRequest::Snapshot(vote, snapshot.meta), self.network.patience);
+        let call = self.0.call(RpcRequest::Snapshot(vote, snapshot.meta), self.0.append_timeout);
         let response = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),
@@ -159,7 +124,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: TransferRequest,
         option: RPCOption,
     ) -> Result<TransferResponse, RpcFailure> {
-        match self.call(RpcRequest::Transfer(request), option.hard_ttl()).await? {
+        match self.0.call(RpcRequest::Transfer(request), option.hard_ttl()).await? {
             RpcResponse::Transfer(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }

@@ -1,3 +1,5 @@
+//! Tests when appends are sent, against a fake follower on paused time.
+
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -6,12 +8,11 @@ use async_trait::async_trait;
 use futures::channel::{mpsc, oneshot};
 use futures::poll;
 use futures::stream::BoxStream;
-use openraft::RaftNetworkFactory;
 use parking_lot::Mutex;
 use tokio::time::{advance, timeout};
 
 use super::*;
-use crate::backend::raft::transport::network::Network;
+use crate::backend::raft::transport::endpoint::Endpoint;
 use crate::backend::raft::transport::piggyback::PIGGYBACK_DELAY;
 use crate::backend::raft::transport::rpc::{RaftTransport, RpcEnvelope, RpcResponse, RpcStream};
 use crate::backend::raft::types::{CommittedLeaderId, Entry, Member, MemberId, Proposal, Vote};
@@ -119,11 +120,16 @@ fn request(prev: u64, entries: u64) -> AppendRequest {
 async fn start(has_streams: bool, round_trip: Duration, queued: &[AppendRequest]) -> Session {
     let follower = Follower::default();
     follower.0.lock().has_streams = has_streams;
-    let ask = Arc::new(follower.clone());
-    let mut network = Network { incarnation: "i".into(), from: 1, ask, patience: APPEND_TIMEOUT };
-    let client = Box::leak(Box::new(network.new_client(2, &Member::default()).await));
+    let endpoint = Box::leak(Box::new(Endpoint {
+        incarnation: "i".into(),
+        from: 1,
+        to: 2,
+        member: Member::default(),
+        transport: Arc::new(follower.clone()),
+        append_timeout: APPEND_TIMEOUT,
+    }));
     let (sender, requests) = mpsc::unbounded();
-    let mut responses = responses(requests, Channel::new(client, APPEND_TIMEOUT)).boxed();
+    let mut responses = responses(requests, Channel::new(endpoint, APPEND_TIMEOUT)).boxed();
     for (prev, opened) in [(3, 0), (4, 1)] {
         sender.unbounded_send(request(prev, 1)).unwrap();
         assert!(poll!(responses.next()).is_pending());
