@@ -9,6 +9,8 @@
 //!
 //! A call is one request. A stream is a request below `/streams/` whose body and response carry many messages in order.
 
+use std::time::Duration;
+
 pub mod caller;
 pub mod certificate_cache;
 pub mod client;
@@ -25,6 +27,9 @@ mod verifier;
 
 /// Maximum body size in either direction. Fits the largest record plus its envelope.
 pub const MAX_BODY_BYTES: usize = 24 << 20;
+
+/// Timeout for reading and handling a request, or one message of a stream.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The prefix of the paths that carry streams.
 const STREAMS: &str = "/streams/";

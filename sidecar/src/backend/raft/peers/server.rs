@@ -38,8 +38,6 @@ const MAX_CONNECTIONS_PER_CALLER: usize = 4;
 const MAX_CONNECTIONS: usize = 2048;
 /// Memory budgets for request bodies: one for all agents and one for the operator.
 const BODY_BUDGETS: (usize, usize) = (64 << 20, 2 << 20);
-/// Timeout for reading and handling a request, or one message of a stream.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Time that in-flight requests get to finish when the listener closes.

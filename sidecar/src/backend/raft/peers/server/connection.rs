@@ -20,7 +20,6 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use super::REQUEST_TIMEOUT;
 use super::handshake::Authenticated;
 use super::stream::StreamLimits;
 use crate::backend::raft::peers::caller::{Caller, Remote};
@@ -29,7 +28,7 @@ use crate::backend::raft::peers::identity::Identities;
 use crate::backend::raft::peers::rejection::Refusals;
 use crate::backend::raft::peers::tasks::{AbortGuard, Tasks};
 use crate::backend::raft::peers::trust::Side;
-use crate::backend::raft::peers::{MAX_BODY_BYTES, STREAMS};
+use crate::backend::raft::peers::{MAX_BODY_BYTES, REQUEST_TIMEOUT, STREAMS};
 
 /// Maximum number of concurrent requests per connection.
 const MAX_STREAMS: u32 = 256;

@@ -15,9 +15,8 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::REQUEST_TIMEOUT;
 use crate::backend::raft::peers::framing::{Frame, FrameReader};
-use crate::backend::raft::peers::{MAX_BODY_BYTES, error_chain};
+use crate::backend::raft::peers::{MAX_BODY_BYTES, REQUEST_TIMEOUT, error_chain};
 
 /// Maximum number of messages of one stream that are being handled. Flow control holds back the others.
 const MAX_PENDING: usize = 64;
