@@ -25,7 +25,7 @@ const LOCAL_SOURCES: [&str; 4] = ["state_dir", "from_files", "from_state", "from
 ///
 /// - It reads through the agent that has processed the most, preferring an active and ready one. A halted agent
 ///   works too.
-/// - It retries for 60 seconds while the sidecar is unavailable, and fails if the transfer stands still for 120
+/// - It retries for 60 seconds while the sidecar is unavailable, and fails if the transfer stalls for 120
 ///   seconds.
 /// - With `spec.readOnly` and without `--until`, it first waits up to 120 seconds for the condition `ReadOnly`.
 /// - With `spec.events`, it waits up to 15 seconds for pending events, and records which were emitted. An
