@@ -115,10 +115,9 @@ fn state_hashes(session: &Session) -> Result<Vec<String>> {
     })
 }
 
-/// Waits until `damaged`, and no other agent, reports that its state changed, and `decree dev` says so.
-fn expect_state_changed(session: &Session, damaged: &Agent) -> Result<()> {
+/// Waits until `damaged`, and no other agent, reports that its state changed.
+fn wait_state_changed(session: &Session, damaged: &Agent) -> Result<()> {
     until("StateChanged", || Ok(problems(damaged)?.contains(&"StateChanged".into()).then_some(())))?;
-    until("the report", || Ok(session.output().contains("respond differently to GET").then_some(())))?;
     for other in session.agents()?.iter().filter(|other| other.name != damaged.name) {
         anyhow::ensure!(problems(other)?.is_empty(), "{}: {:?}", other.name, problems(other)?);
     }

@@ -9,7 +9,7 @@ use decree_e2e::parts::progress::Progress;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::session::{Session, until};
-use super::{expect_state_changed, problems, save, send, start, state_hashes};
+use super::{problems, save, send, start, state_hashes, wait_state_changed};
 
 const HEADING: &str = "## Example: a Python model server";
 const SAMPLE: &str = r#"{"customer": "a", "features": {"late": 1}, "label": 1}"#;
@@ -54,8 +54,19 @@ fn an_exhausted_quota_does_not_block_other_customers_and_a_killed_worker_is_dete
     let damaged = session.agents()?.remove(1);
     let master = damaged.application_pid.context("find gunicorn")?;
     let worker = std::fs::read_to_string(format!("/proc/{master}/task/{master}/children"))?;
-    kill_process(Pid::from_raw(worker.trim().parse()?).context("find the worker")?, Signal::KILL)?;
-    expect_state_changed(&session, &damaged)
+    let worker = Pid::from_raw(worker.trim().parse()?).context("find the worker")?;
+    // `decree dev` looks for replaced workers itself, and would rebuild the copy before its sidecar's next state check.
+    let dev = Pid::from_child(&session.process);
+    kill_process(dev, Signal::STOP)?;
+    let killed = kill_process(worker, Signal::KILL);
+    let detected = wait_state_changed(&session, &damaged);
+    kill_process(dev, Signal::CONT)?;
+    killed?;
+    detected?;
+
+    let rebuilding = format!("{}: the application replaced its worker process", damaged.name);
+    until("the rebuild", || Ok(session.output().contains(&rebuilding).then_some(())))?;
+    until("the original state", || Ok((state_hashes(&session)? == hashes).then_some(())))
 }
 
 #[test]

@@ -5,7 +5,8 @@ use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
 use serde_json::json;
 
-use super::{expect_state_changed, save, send, start, state_hashes};
+use super::session::until;
+use super::{save, send, start, state_hashes, wait_state_changed};
 
 const WRITER: (&str, &str) = ("authorization", "Bearer writer-token");
 const READER: (&str, &str) = ("authorization", "Bearer reader-token");
@@ -51,5 +52,6 @@ fn authenticated_large_and_form_requests_work_and_a_direct_write_is_noticed() ->
     let reply =
         send(&format!("http://{}", damaged.application), "PUT", "/v1/data/shop/open", &[WRITER], "false")?;
     ensure!(reply.status == 204, "{reply:?}");
-    expect_state_changed(&session, &damaged)
+    wait_state_changed(&session, &damaged)?;
+    until("the report", || Ok(session.output().contains("respond differently to GET").then_some(())))
 }

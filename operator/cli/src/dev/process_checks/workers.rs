@@ -52,8 +52,8 @@ pub(super) fn explain(name: &str, has_process_check: bool) -> String {
         return fact;
     }
     format!(
-        "{fact} Until then, it may have given wrong responses, and a cluster would not notice at all. Turn that off, or \
-         use --deterministic with generator 5."
+        "{fact} Until then, it may have given wrong responses, and on a cluster only a state check would notice. Turn \
+         that off, or use --deterministic with generator 5."
     )
 }
 
