@@ -17,6 +17,15 @@ pub fn is_pointer(text: &str) -> bool {
 ///
 /// The body is a JSON document, or has one on each line, as in JSON Lines and after the `data:` of an event stream.
 /// Anything else is kept. Numbers, duplicate members and the order of members stay as they are.
+///
+/// ```
+/// use decree_wire::digest_ignore::remove;
+///
+/// let ignored = ["/orders/*/ms".to_owned()];
+/// let fast = remove(br#"{"orders":[{"id":1,"ms":3}]}"#, &ignored);
+/// assert_eq!(fast, remove(br#"{"orders":[{"id":1,"ms":250}]}"#, &ignored));
+/// assert_ne!(fast, remove(br#"{"orders":[{"id":2,"ms":3}]}"#, &ignored));
+/// ```
 #[must_use]
 pub fn remove<'a>(body: &'a [u8], pointers: &[String]) -> Cow<'a, [u8]> {
     if pointers.is_empty() {

@@ -12,6 +12,13 @@ use crate::path::may_be_under;
 const CATCH_ALL: [&str; 4] = ["*", "**", ".*", "(.*)"];
 
 /// Returns whether a server might route `path` to something under `pattern`.
+///
+/// ```
+/// use decree_wire::pattern::may_match;
+///
+/// assert!(may_match("/users/{id}/orders", "/users/7/orders/12"));
+/// assert!(!may_match("/users/{id}/orders", "/users/7/profile"));
+/// ```
 #[must_use]
 pub fn may_match(pattern: &str, path: &str) -> bool {
     let head = literal_head(pattern);

@@ -58,6 +58,19 @@ pub struct Record {
 }
 
 /// Encodes a command as a record.
+///
+/// ```
+/// use decree_wire::command::Command;
+/// use decree_wire::entry::Body;
+/// use decree_wire::record::{decode, encode_command};
+///
+/// let command = Command { id: Some("pay-1".into()), payload: "10 EUR".into(), ..Command::default() };
+/// let record = encode_command(&command);
+/// assert_eq!(record.value.as_deref(), Some(&b"10 EUR"[..]));
+///
+/// let Body::Command(decoded) = decode(&record) else { panic!("not a command") };
+/// assert_eq!(decoded.id, command.id);
+/// ```
 #[must_use]
 pub fn encode_command(command: &Command) -> Record {
     let mut headers = Vec::with_capacity(12);

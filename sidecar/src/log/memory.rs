@@ -18,6 +18,29 @@ use crate::util::now_ms;
 const BATCH: usize = 500;
 
 /// A [`Log`] held in process memory.
+///
+/// An append whose acknowledgment is lost may still be in the log:
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use decree_sidecar::log::memory::MemoryLog;
+/// use decree_sidecar::log::{Error, Log, NewEntry};
+/// use decree_wire::command::Command;
+/// use decree_wire::position::Position;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Error> {
+/// let log = MemoryLog::new();
+/// let entry = NewEntry::Command(Command { id: Some("pay-1".into()), ..Command::default() });
+/// log.drop_acks(1);
+/// assert!(matches!(log.append(&entry).await, Err(Error::Unknown { .. })));
+///
+/// let batch = log.read(Position(0)).await?.next(Duration::from_secs(1)).await?;
+/// assert_eq!(batch.entries.len(), 1);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct MemoryLog {
     inner: Arc<Inner>,
