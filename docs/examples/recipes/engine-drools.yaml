@@ -8,7 +8,7 @@ spec:
   - class: fraud
     app:
       port: 8000
-      deterministic: {runtime: Java, generator: 5}
+      deterministic: {runtime: Java}
       stateCheck: {path: /state}
     snapshot: {http: {save: /state, load: /restore}}
     replicate:

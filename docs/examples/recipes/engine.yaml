@@ -14,7 +14,7 @@ spec:
   - class: assistant
     app:
       port: 8000
-      deterministic: {runtime: Python, generator: 5}
+      deterministic: {runtime: Python}
       stateCheck: {path: /state}
     snapshot: {http: {save: /state, load: /restore}}
     replicate:
