@@ -1,7 +1,6 @@
 //! What users wait for: proxied queries, applied writes and replay with Open Policy Agent.
 
 use std::cell::RefCell;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
@@ -37,7 +36,6 @@ pub(crate) struct OpaBenchmark<'a> {
     pub(crate) opa: &'a Path,
     pub(crate) etcd: &'a etcd::Cluster,
     pub(crate) measures_replay: bool,
-    pub(crate) measures_bounds: bool,
 }
 
 impl OpaBenchmark<'_> {
@@ -54,15 +52,8 @@ impl OpaBenchmark<'_> {
             let leader = block_in_place(|| agents.with_role("Leader"))?;
             load.send(&[agents.proxy_address(leader)], &[agents.sidecar_pid(leader)], 200, query).await
         };
-        let direct = async |server: &SocketAddr, load: Load| load.send(&[*server], &[], 200, query).await;
-        let through_nginx = async |load| direct(&nginx.address, load).await;
-        self.rates.compare("Query in OPA", &groups, through_leader, "nginx", through_nginx).await?;
-        if self.measures_bounds {
-            self.rates
-                .compare("Bound: OPA alone", &[("OPA", opa.address)], direct, "nginx", through_nginx)
-                .await?;
-        }
-        Ok(())
+        let through_nginx = async |load: Load| load.send(&[nginx.address], &[], 200, query).await;
+        self.rates.compare("Query in OPA", &groups, through_leader, "nginx", through_nginx).await
     }
 
     pub(crate) async fn writes(&self) -> Result<()> {

@@ -5,15 +5,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use decree_bench::builds::Build;
-use decree_bench::clients::Load;
 use decree_bench::http::json_payload;
 use decree_bench::rates::Rates;
-use decree_bench::receiver::{self, Busy};
 use decree_bench::rounds::{MEMBERS, PAYLOAD};
 use decree_bench::sidecars::Group;
 use serde_json::json;
 
-use crate::baseline::Baseline;
 use crate::etcd;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,15 +69,4 @@ pub(crate) async fn apart(rates: &Rates, builds: &[Build], etcd: &Path, round_tr
     let payload = json_payload(PAYLOAD);
     let apply = async |group: &Group, load| group.post("/v1/commands", &payload, load).await;
     etcd.compare(&rates, &format!("Applied {} ms apart", round_trip.as_millis()), &groups, apply).await
-}
-
-/// Measures the parts of ordering without Decree. No group on this machine can be faster than these.
-pub(crate) async fn bounds(rates: &Rates, etcd: &etcd::Cluster) -> Result<()> {
-    let (server, _) = receiver::start(Busy::default()).await?;
-    let http_only = async |server: &_, load: Load| load.propose(&[*server], &[], 200).await;
-    etcd.compare(rates, "Bound: HTTP only", &[("Server", server)], http_only).await?;
-    let minimal = [("Minimal replication", Baseline::start().await?)];
-    etcd.compare(rates, "Bound: TCP and disk", &minimal, Baseline::replicate).await?;
-    let behind_http = async |minimal: &Baseline, load: Load| load.propose(&[minimal.http], &[], 202).await;
-    etcd.compare(rates, "Bound: HTTP, TCP and disk", &minimal, behind_http).await
 }

@@ -1,15 +1,11 @@
 //! Raft benchmark: the rates of three sidecars, compared with three etcd members or with nginx in alternating rounds.
 //!
 //! `cargo bench -p decree-e2e --bench group` builds etcd if it is not cached and a release sidecar, and measures
-//! ordering. `-- --help` lists the other measurements. `--applied` needs `nginx`, and `--optional-features` needs
-//! `redis-server`.
+//! ordering. `-- --help` lists the other measurements. `--applied queries` needs `nginx`.
 
 mod applied;
-mod baseline;
 mod commands;
 mod etcd;
-mod features;
-mod growth;
 mod servers;
 
 use std::time::Duration;
@@ -31,7 +27,6 @@ const CLUSTER_NAME: &str = "bench";
 
 /// Benchmarks a group of sidecars against etcd.
 #[derive(Debug, Parser)]
-#[command(mut_arg("beside", |beside| beside.conflicts_with_all(["optional_features", "growth"])))]
 struct Arguments {
     /// Seconds for each contestant in each row, divided among the rounds
     #[arg(long, default_value_t = 5)]
@@ -46,24 +41,15 @@ struct Arguments {
     /// Spread the writing clients over the members, instead of connecting them to the leader
     #[arg(long)]
     spread: bool,
-    /// Measure counters, tracing and idle memory instead of comparing with etcd
-    #[arg(long)]
-    optional_features: bool,
     /// Measure proxied queries, applied writes, replay and batches instead of ordering
-    #[arg(long, conflicts_with = "optional_features", value_delimiter = ',', num_args = 0..=1)]
+    #[arg(long, value_delimiter = ',', num_args = 0..=1)]
     #[arg(default_missing_value = "queries,writes,batches")]
     applied: Vec<Part>,
     /// Do not measure the replay of the writes
     #[arg(long, requires = "applied")]
     no_replay: bool,
-    /// Also measure the upper bounds of ordering and of queries: minimal replication, HTTP alone and OPA alone
-    #[arg(long)]
-    bounds: bool,
-    /// Measure ten times the agents and ten times the payload instead
-    #[arg(long, conflicts_with_all = ["optional_features", "applied"])]
-    growth: bool,
     /// Measure applied commands with each of these round trips between the members instead, in milliseconds
-    #[arg(long, value_delimiter = ',', conflicts_with_all = ["optional_features", "applied", "growth"])]
+    #[arg(long, value_delimiter = ',', conflicts_with = "applied")]
     round_trips: Vec<u64>,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
@@ -102,12 +88,6 @@ async fn run(arguments: Arguments, builds: &[Build], parts: &Parts, progress: &P
         clients: arguments.clients,
         is_spread: arguments.spread,
     };
-    if arguments.optional_features {
-        return features::run(&rates, &builds[0].program).await;
-    }
-    if arguments.growth {
-        return growth::run(&rates, &builds[0].program).await;
-    }
     parts.ensure_etcd(progress)?;
     let etcd = parts.etcd.join("etcd");
     if !arguments.round_trips.is_empty() {
@@ -118,11 +98,7 @@ async fn run(arguments: Arguments, builds: &[Build], parts: &Parts, progress: &P
     }
     let etcd = etcd::Cluster::start(&etcd, Duration::ZERO).await?;
     if arguments.applied.is_empty() {
-        commands::ordered(&rates, builds, &etcd).await?;
-        if arguments.bounds {
-            commands::bounds(&rates, &etcd).await?;
-        }
-        return Ok(());
+        return commands::ordered(&rates, builds, &etcd).await;
     }
     parts.ensure_opa(progress)?;
     let opa = OpaBenchmark {
@@ -131,7 +107,6 @@ async fn run(arguments: Arguments, builds: &[Build], parts: &Parts, progress: &P
         opa: &parts.opa_binary(),
         etcd: &etcd,
         measures_replay: !arguments.no_replay,
-        measures_bounds: arguments.bounds,
     };
     for part in arguments.applied {
         match part {

@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 use crate::model::Model;
 
-const CONVERSATIONS: usize = 64;
+pub(crate) const CONVERSATIONS: usize = 64;
 const MODEL_TIME: Duration = Duration::from_secs(1);
 const SLOW_TIME: Duration = Duration::from_secs(30);
 /// Keeps the quick commands within the distance that delivery may run ahead of the slow one.
@@ -43,7 +43,6 @@ pub(crate) async fn run(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start(MODEL_TIME).await?;
     let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
     let (_group, apis) = start(sidecar, &model).await?;
-    let rates = Rates { clients: vec![CONVERSATIONS], ..rates };
     let keyed = async |apis: &Vec<_>, load| converse(apis, load).await?.settle(apis).await;
     let direct = async |load| converse(&[alone], load).await;
     rates.compare("Conversations", &[("Decree", apis.clone())], keyed, "Without Decree", direct).await?;

@@ -14,13 +14,12 @@ use serde_json::{Value, json};
 /// Listens on loopback until the process exits.
 pub(crate) struct Model {
     pub(crate) address: SocketAddr,
-    pub(crate) delay: Duration,
 }
 
 impl Model {
     pub(crate) async fn start(delay: Duration) -> Result<Self> {
         let address = server::start(move |request| respond(request, delay)).await?;
-        Ok(Self { address, delay })
+        Ok(Self { address })
     }
 
     /// Its entry in the sidecar configuration's `upstreams`, with the name `model`.

@@ -17,7 +17,6 @@ use decree_kafka::{Admin, Connection, Header, NewRecord, NewTopic, Producer, Pro
 use decree_pulsar::{LogTopic, Retention};
 use decree_wire::control::Control;
 use decree_wire::record::{Record, encode_control};
-use decree_wire::settings::EVENTS_LEVEL;
 use serde_json::{Value, json};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,11 +35,6 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) async fn create(brokers: &str, name: &str) -> Result<Self> {
-        Self::on_kafka(brokers, name, false).await
-    }
-
-    /// An engine on Kafka, with or without events.
-    pub(crate) async fn on_kafka(brokers: &str, name: &str, events: bool) -> Result<Self> {
         let topic = format!("bench.{name}.{}", uuid::Uuid::now_v7().simple());
         let connection = Connection::plain(brokers.split(','), "bench");
         let admin = Admin::open(&connection, Duration::from_secs(10))?;
@@ -48,13 +42,11 @@ impl Engine {
             [("message.timestamp.type", "LogAppendTime"), ("min.insync.replicas", "2")]
                 .map(|(key, value)| (key.to_owned(), value.to_owned())),
         );
-        for suffix in
-            ["", ".heartbeats", ".events", ".events.cursors"].iter().take(if events { 4 } else { 2 })
-        {
+        for suffix in ["", ".heartbeats"] {
             let new = NewTopic { partitions: 1, replication: 3, config: config.clone() };
             admin.create_topic(&format!("{topic}{suffix}"), &new).await?;
         }
-        let record = settings(events)?;
+        let record = settings()?;
         let headers = record.headers.into_iter().map(|(name, value)| Header { name, value }).collect();
         let record = NewRecord { value: record.value, headers, ..NewRecord::default() };
         let producer = Producer::open(&connection, &ProducerSettings::default())?;
@@ -71,7 +63,6 @@ impl Engine {
                 "topicId": admin.topic(&topic).await?.context("find the newly created topic")?.id,
                 "heartbeats": format!("{topic}.heartbeats"),
             },
-            "events": events.then(|| json!({"topic": format!("{topic}.events")})),
         });
         Ok(Self { topic, backend, has_batches: false })
     }
@@ -85,7 +76,7 @@ impl Engine {
             .provision(&topic, Retention::Unlimited)
             .await?;
         let id = LogTopic::start(&connection, &topic).await?.id;
-        decree_pulsar::Producer::new(connection, topic.clone()).send(settings(false)?).await?;
+        decree_pulsar::Producer::new(connection, topic.clone()).send(settings()?).await?;
         let heartbeats = format!("{topic}.heartbeats");
         let pulsar =
             json!({"serviceUrl": SERVICE_URL, "topic": topic, "topicId": id, "heartbeats": heartbeats});
@@ -112,12 +103,10 @@ impl Engine {
 }
 
 /// The log's settings entry.
-fn settings(events: bool) -> Result<Record> {
+fn settings() -> Result<Record> {
     let settings = serde_json::from_value(json!({
         "engine": {"namespace": "bench", "name": "bench"},
         "cluster": "bench",
-        "level": events.then_some(EVENTS_LEVEL),
-        "events": events.then(|| json!({})),
         "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},
         "classes": {"bench": {"digest": "Outcome", "maxAttempts": 8}},
     }))?;
@@ -130,7 +119,7 @@ pub(crate) struct Agent {
     child: Child,
     directory: tempfile::TempDir,
     pub(crate) api: SocketAddr,
-    pub(crate) health: SocketAddr,
+    health: SocketAddr,
 }
 
 impl Drop for Agent {

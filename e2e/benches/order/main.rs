@@ -7,12 +7,11 @@
 //! consumers, and shows sidecar memory and CPU. Pass `-- --seconds 3` for shorter measurements, or `--
 //! --sidecar PATH` for another binary.
 //!
-//! `-- --events` measures the cost of events instead, and `-- --pulsar` ordering on Pulsar.
+//! `-- --pulsar` measures ordering on Pulsar instead.
 //! `-- --beside 768797b,b4f0fd5` prints only the first table, with a row for each build.
 
 mod agent;
 mod apply;
-mod events;
 mod http_baseline;
 mod kafka_baseline;
 mod load;
@@ -39,25 +38,19 @@ const WARM_UP_CLIENTS: usize = 4;
 /// Measures ordering and applying on Kafka.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Seconds for each contestant in each row, divided among the rounds. With --events, for each turn
+    /// Seconds for each contestant in each row, divided among the rounds
     #[arg(long, default_value_t = 8)]
     seconds: u64,
     /// Seconds of load before the first round, for the brokers' JIT compilers
     #[arg(long, default_value_t = 60)]
     warm_up: u64,
-    /// Numbers of concurrent clients, one row each. With --events, the default is 64
-    #[arg(long, value_delimiter = ',', default_value = "1,64,256", default_value_if("events", "true", "64"))]
+    /// Numbers of concurrent clients, one row each
+    #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     clients: Vec<usize>,
-    /// Also measure librdkafka without HTTP
-    #[arg(long, conflicts_with_all = ["events", "pulsar"])]
-    bounds: bool,
     #[command(flatten)]
     report: Report,
     #[command(flatten)]
     builds: BuildArguments,
-    /// Measure only the cost of events
-    #[arg(long, conflicts_with_all = ["pulsar", "beside"])]
-    events: bool,
     /// Measure only ordering on Pulsar
     #[arg(long, conflicts_with = "beside")]
     pulsar: bool,
@@ -103,8 +96,7 @@ fn measure(
     let brokers = cluster.kafka_bootstrap();
     let rates = Rates {
         report: arguments.report.clone(),
-        // The emitter's last transaction ends after the turn, which matters less if turns are long.
-        duration: if arguments.events { seconds * arguments.report.rounds } else { seconds },
+        duration: seconds,
         clients: arguments.clients.clone(),
         is_spread: true,
     };
@@ -113,10 +105,7 @@ fn measure(
         if arguments.pulsar {
             return pulsar::run(&rates, sidecar, warm_up).await;
         }
-        if arguments.events {
-            return events::run(&rates, &brokers, sidecar, warm_up).await;
-        }
-        propose::run(&rates, &brokers, builds, warm_up, arguments.bounds).await?;
+        propose::run(&rates, &brokers, builds, warm_up).await?;
         if builds.len() > 1 {
             return Ok(());
         }

@@ -1,29 +1,17 @@
 //! Measures ordering through the sidecar against a minimal HTTP server in front of librdkafka.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use anyhow::Result;
 use decree_bench::builds::Build;
-use decree_bench::clients::{Load, Sample, repeat_for, run_clients};
+use decree_bench::clients::Load;
 use decree_bench::rates::Rates;
 use decree_bench::receiver::{self, Busy};
-use decree_bench::rounds::PAYLOAD;
-use rdkafka::producer::{FutureProducer, FutureRecord};
 
 use crate::agent::{Agent, Engine};
 use crate::{http_baseline, kafka_baseline};
 
 const BASELINE: &str = "Minimal server";
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn run(
-    rates: &Rates,
-    brokers: &str,
-    builds: &[Build],
-    warm_up: Load,
-    measures_bounds: bool,
-) -> Result<()> {
+pub(crate) async fn run(rates: &Rates, brokers: &str, builds: &[Build], warm_up: Load) -> Result<()> {
     let topic = Engine::create(brokers, "bare").await?.topic;
     let server = http_baseline::start(kafka_baseline::producer(brokers)?, &topic).await?;
     let baseline = async |load: Load| load.propose(&[server], &[], 202).await;
@@ -54,26 +42,5 @@ pub(crate) async fn run(
     drop(agents);
 
     let agents = start_agents(false).await?;
-    rates.compare("Ordered on Kafka while applying", &agents, Agent::order, BASELINE, baseline).await?;
-    if measures_bounds {
-        let producer = [("librdkafka", kafka_baseline::producer(brokers)?)];
-        let direct = async |producer: &FutureProducer, load| produce(producer, &topic, load).await;
-        rates.compare("Bound: librdkafka alone", &producer, direct, BASELINE, baseline).await?;
-    }
-    Ok(())
-}
-
-async fn produce(producer: &FutureProducer, topic: &str, load: Load) -> Result<Sample> {
-    let producer = producer.clone();
-    let topic = Arc::<str>::from(topic);
-    let send = move || {
-        let producer = producer.clone();
-        let topic = Arc::clone(&topic);
-        async move {
-            let record = FutureRecord::<(), [u8]>::to(&topic).partition(0).payload(&[7; PAYLOAD]);
-            producer.send(record, QUEUE_TIMEOUT).await.map_err(|(error, _)| error)?;
-            Ok(())
-        }
-    };
-    run_clients(&[], (0..load.clients).map(|_| repeat_for(load.duration, send.clone()))).await
+    rates.compare("Ordered on Kafka while applying", &agents, Agent::order, BASELINE, baseline).await
 }

@@ -3,21 +3,19 @@
 //!
 //! `cargo bench -p decree-e2e --bench snapshots` runs three sidecars, unmodified Open Policy Agents and SeaweedFS on
 //! loopback. Pass `-- --sidecar PATH` for another binary.
-//!
-//! `-- --history` measures writes and rebuilds as an engine ages instead. Add `--beside b4f0fd5` to compare builds.
 
-mod history;
 mod s3;
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Parser;
 use decree_bench::agents::{Agents, Programs, TIMEOUT};
-use decree_bench::builds::BuildArguments;
+use decree_bench::builds::sidecar_or_build;
 use decree_e2e::TestCluster;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
@@ -34,7 +32,6 @@ const JOINS: usize = 3;
 
 /// Benchmarks joining from a snapshot against replaying the log.
 #[derive(Debug, Parser)]
-#[command(mut_arg("beside", |beside| beside.requires("history")))]
 struct Arguments {
     /// The numbers of writes after which a join is measured
     #[arg(long, value_delimiter = ',', default_value = "20000,200000")]
@@ -42,12 +39,9 @@ struct Arguments {
     /// The size of the state in the memory measurement, in MiB
     #[arg(long, default_value_t = 1024)]
     state_mib: u64,
-    /// Overwrite one key instead, and measure writes, a rebuild and sizes at these numbers of commands
-    #[arg(long, conflicts_with_all = ["writes", "state_mib"], value_delimiter = ',', num_args = 0..=1)]
-    #[arg(default_missing_value = "20000,200000,600000,2000000")]
-    history: Vec<usize>,
-    #[command(flatten)]
-    builds: BuildArguments,
+    /// Use this sidecar binary instead of building one
+    #[arg(long)]
+    sidecar: Option<PathBuf>,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -57,15 +51,11 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
     let cluster = TestCluster::named("bench")?;
-    let builds = arguments.builds.resolve(&cluster, &progress)?;
+    let sidecar = sidecar_or_build(arguments.sidecar, &cluster, &progress)?;
     cluster.parts().ensure_opa(&progress)?;
-    let builds = Programs::of_each(builds, &cluster.parts().opa_binary());
+    let programs = &Programs { name: "Decree".into(), sidecar, opa: cluster.parts().opa_binary() };
     let compacted = json!({"commands": {"rules": [{"pathPrefix": "/v1/data/", "compact": true}]}});
-    if !arguments.history.is_empty() {
-        return history::run(&builds, &json!({"sources": {"bench": compacted}}), &arguments.history);
-    }
     cluster.parts().ensure_seaweedfs(&progress)?;
-    let programs = &builds[0];
     let s3 = S3Server::start(&cluster.parts().seaweedfs.join("weed"))?;
     println!("| Start from | Writes | Join | Writes per second |\n| --- | --- | --- | --- |");
     for (name, snapshots) in [

@@ -1,4 +1,4 @@
-//! Bounded waits for a condition. The `listeners` tests and the `group` benchmark share this file.
+//! Bounded waits for a condition. The `listeners` tests share this file.
 
 use std::time::Duration;
 

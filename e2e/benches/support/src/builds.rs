@@ -30,10 +30,7 @@ pub struct Build {
 impl BuildArguments {
     /// Compiles what is missing. Returns the build under test, followed by those of `--beside`.
     pub fn resolve(&self, cluster: &TestCluster, progress: &Progress) -> Result<Vec<Build>> {
-        let sidecar = match &self.sidecar {
-            Some(sidecar) => sidecar.clone(),
-            None => install::build_release(cluster, &["decree-sidecar"], progress)?.join("decree-sidecar"),
-        };
+        let sidecar = sidecar_or_build(self.sidecar.clone(), cluster, progress)?;
         let mut builds = vec![Build { name: "Decree".into(), program: sidecar, has_keys: true }];
         for name in &self.beside {
             let is_release = !name.contains('/');
@@ -46,5 +43,17 @@ impl BuildArguments {
             builds.push(Build { name: name.clone(), program, has_keys });
         }
         Ok(builds)
+    }
+}
+
+/// Returns the `given` sidecar, or else compiles this checkout's.
+pub fn sidecar_or_build(
+    given: Option<PathBuf>,
+    cluster: &TestCluster,
+    progress: &Progress,
+) -> Result<PathBuf> {
+    match given {
+        Some(sidecar) => Ok(sidecar),
+        None => Ok(install::build_release(cluster, &["decree-sidecar"], progress)?.join("decree-sidecar")),
     }
 }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use decree_e2e::util::usage;
 use serde_json::{Value, json};
 
 use crate::ca::CertificateAuthority;
@@ -17,7 +16,6 @@ use crate::http::{HttpConnection, with_json};
 use crate::ports::free_address;
 use crate::receiver::{self, Busy};
 use crate::relay;
-use crate::rounds::MEMBERS;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,11 +49,6 @@ impl Drop for Group {
 }
 
 impl Group {
-    /// `features` has the optional features of the sidecar configuration, or is null.
-    pub async fn start(sidecar: &Path, features: &Value) -> Result<Self> {
-        Self::start_with(sidecar, MEMBERS, |config| with_features(config, features)).await
-    }
-
     /// Starts `count` members, whose sidecar configuration is changed by `edit`.
     pub async fn start_with(sidecar: &Path, count: usize, edit: impl Fn(Value) -> Value) -> Result<Self> {
         Self::start_apart(sidecar, count, Duration::ZERO, edit).await
@@ -180,15 +173,6 @@ impl Group {
         self.endpoints.iter().find(|endpoints| endpoints.number == number).map(|endpoints| endpoints.api)
     }
 
-    /// The resident memory of the largest sidecar.
-    pub fn resident_mb(&self) -> Result<f64> {
-        let largest = self
-            .children
-            .iter()
-            .try_fold(0, |max, child| usage::resident_kib(child.id()).map(|kib| kib.max(max)));
-        largest.map(usage::mb)
-    }
-
     fn apis(&self) -> Vec<SocketAddr> {
         self.endpoints.iter().map(|endpoints| endpoints.api).collect()
     }
@@ -200,16 +184,4 @@ impl Group {
 
 fn status(url: &str) -> Result<Value> {
     Ok(ureq::get(url).call()?.body_mut().read_json()?)
-}
-
-fn with_features(mut config: Value, features: &Value) -> Value {
-    for (name, settings) in features.as_object().into_iter().flatten() {
-        config[name] = settings.clone();
-    }
-    if features.get("conflictFree").is_some() {
-        let settings = &mut config["group"]["fixed"]["settings"];
-        settings["level"] = json!(3);
-        settings["totals"] = json!({});
-    }
-    config
 }

@@ -69,7 +69,8 @@ class Service:
         headers = {"Content-Type": "application/json"}
         if method == "POST" and self.is_hooked:
             position = position or next(positions)
-            headers["decree-hook"] = f"{TOKEN} 4 {position} {1_700_000_000_000 + position} {position:064x}"
+            log_time = 1_700_000_000_000 + position
+            headers["decree-hook"] = f"{TOKEN} 5 {position} {log_time} {position:064x} - {position} * 1000"
         self.connection.request(method, path, b'{"item": "book"}' if method == "POST" else None, headers)
         response = self.connection.getresponse()
         if response.status != 200:

@@ -7,6 +7,7 @@ const { endStartup } = require('../src/math.cjs');
 const { beginCommand, runIn } = require('../src/tracking.cjs');
 const { median } = require('./median.cjs');
 
+const GENERATOR = 5;
 const RUNS = 5;
 const DRAWS = 20_000;
 
@@ -27,6 +28,4 @@ function measure(label) {
 measure('no hook');
 install('0'.repeat(64));
 endStartup();
-for (const version of [2, 4]) {
-  runIn(beginCommand(version, '1', 0, Buffer.alloc(32)).context, measure, undefined, [`generator ${version}`]);
-}
+runIn(beginCommand(GENERATOR, '1', 0, Buffer.alloc(32)).context, measure, undefined, ['in a command']);

@@ -16,14 +16,11 @@ function sendRead(replica) {
   return replica.send({ path: '/notes/1' });
 }
 
-function sendCommand(replica, value = commandHeader()) {
+/** The hook tracks its handler, as it does behind a sidecar. */
+function sendCommand(replica) {
+  const value = `${commandHeader({ version: 5 })} - 7 * 1000`;
   const headers = { 'content-type': 'application/json', 'decree-hook': value };
   return replica.send({ method: 'POST', path: '/notes/1', headers }, '{"text":"Buy milk"}');
-}
-
-/** Generator 5, with the given fields after the first five. */
-function sendWith(...fields) {
-  return (replica) => sendCommand(replica, [commandHeader({ version: 5 }), ...fields].join(' '));
 }
 
 async function cpuMicroseconds({ child }) {
@@ -62,8 +59,6 @@ async function main() {
     await compare('reads, no recent command', replicas, sendRead);
     await compare('commands', replicas, sendCommand);
     await compare('reads between commands', replicas, sendRead, sendCommand);
-    await compare('commands of generator 5', replicas, sendWith());
-    await compare('the same with tracked handlers', replicas, sendWith('-', '7', '*', 1000));
   } finally {
     for (const replica of replicas) replica.stop();
   }

@@ -72,7 +72,7 @@ def measure(connection: http.client.HTTPConnection, headers: dict[str, str] | No
 
 def compare(name: str, command: str, hook: Path, rounds: int) -> None:
     write = {"Content-Type": "application/json"}
-    hooked_write = {**write, "decree-hook": f"{TOKEN} 2 1 1700000000000 {'07' * 32}"}
+    hooked_write = {**write, "decree-hook": f"{TOKEN} 5 1 1700000000000 {'07' * 32} - 1 * 1000"}
     with serve(command, [HERE]) as plain, serve(command, [hook, HERE]) as hooked:
         if send(hooked, "/orders", hooked_write) != send(hooked, "/orders", hooked_write):
             raise RuntimeError("the hook is not active")

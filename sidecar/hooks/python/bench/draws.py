@@ -18,6 +18,7 @@ from decree_hook.context import Request, Scope, run_in
 from decree_hook.generator import Entropy
 from decree_hook.monotonic import note_command
 
+GENERATOR = 5
 RUNS = 5
 DRAWS = 20_000
 
@@ -39,10 +40,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "token").write_text("0" * 64)
         install(directory, lambda _status: None)
-    for generator in (2, 4, 5):
-        request = Request.command(generator, 1, 0, Entropy(bytes(32)))
-        note_command(request)
-        run_in(Scope(request), measure, f"generator {generator}")
+    request = Request.command(GENERATOR, 1, 0, Entropy(bytes(32)))
+    note_command(request)
+    run_in(Scope(request), measure, "in a command")
 
 
 if __name__ == "__main__":
