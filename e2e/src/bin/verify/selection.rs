@@ -113,7 +113,7 @@ pub(crate) const NEED_A_RELEASE: &[(Release, &[&str])] = &[
     (Release::WITH_SNAPSHOTS, &["serial::upgrade::snapshots_"]),
     (Release::V0_2, &["serial::upgrade::release_0_2", "applications::upgrade::release_0_2"]),
     (Release::V0_3, &["serial::upgrade::rollback::release_0_3", "applications::upgrade::release_0_3"]),
-    (Release::V0_4, &["serial::upgrade::rollback::release_0_4"]),
+    (Release::V0_4, &["serial::upgrade::rollback::release_0_4", "applications::upgrade::release_0_4"]),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.

@@ -37,7 +37,10 @@ public class Orders {
                 return draft();
             }
             case "/load-class" -> Class.forName(body);
-            case "/restore" -> ORDERS.addAll(body.lines().toList());
+            case "/restore" -> {
+                ORDERS.clear();
+                ORDERS.addAll(body.lines().toList());
+            }
             default -> {}
         }
         return String.join("\n", ORDERS);

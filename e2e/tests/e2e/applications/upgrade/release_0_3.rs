@@ -2,17 +2,15 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::parts::{Parts, Release};
-use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tiny_http::{Response, Server};
 
+use super::endpoint::{Endpoint, Event};
 use crate::applications::session::{Session, until};
 use crate::applications::{problems, programs, run};
 
@@ -180,7 +178,7 @@ impl Project {
             "spec": {
                 "consensusGroup": {"name": "payments"},
                 "snapshots": {},
-                "upstreams": [{"name": "ledger", "url": format!("http://{}", project.endpoint.server.server_addr())}],
+                "upstreams": [{"name": "ledger", "url": project.endpoint.url()}],
                 "subscriptions": [{"name": "book", "from": from, "to": {"upstream": "ledger", "path": "/events"}}],
                 "agents": [class],
             },
@@ -215,54 +213,5 @@ impl Project {
         self.set_limit(limit)?;
         kill_process(Pid::from_child(&session.process), Signal::HUP)?;
         until("the handover", || Ok(session.output().contains("every copy runs revision").then_some(())))
-    }
-}
-
-#[derive(Debug, Clone, PartialEq)]
-struct Event {
-    idempotency_key: Option<String>,
-    decision: Value,
-}
-
-/// The subscription's endpoint.
-struct Endpoint {
-    server: Arc<Server>,
-    /// The status that it responds with, and the events that have got it. Repetitions are left out.
-    state: Arc<Mutex<(u16, Vec<Event>)>>,
-}
-
-impl Endpoint {
-    fn start() -> Result<Self> {
-        let server = Arc::new(Server::http("127.0.0.1:0").map_err(|error| anyhow!("listen: {error}"))?);
-        let state = Arc::new(Mutex::new((503, Vec::new())));
-        let endpoint = Self { server: Arc::clone(&server), state: Arc::clone(&state) };
-        std::thread::spawn(move || {
-            for mut request in server.incoming_requests() {
-                let decision = serde_json::from_reader(request.as_reader()).unwrap_or_default();
-                let key = request.headers().iter().find(|header| header.field.equiv("idempotency-key"));
-                let event = Event { idempotency_key: key.map(|header| header.value.to_string()), decision };
-                let (status, received) = &mut *state.lock();
-                if !received.contains(&event) {
-                    received.push(event);
-                }
-                let _ = request.respond(Response::empty(*status));
-            }
-        });
-        Ok(endpoint)
-    }
-
-    /// Also forgets the events so far.
-    fn respond_with(&self, status: u16) {
-        *self.state.lock() = (status, Vec::new());
-    }
-
-    fn received(&self) -> Vec<Event> {
-        self.state.lock().1.clone()
-    }
-}
-
-impl Drop for Endpoint {
-    fn drop(&mut self) {
-        self.server.unblock();
     }
 }
