@@ -64,7 +64,7 @@ fn the_python_hook_passes_the_linter_and_the_type_checker() -> Result<()> {
 #[test]
 #[ignore = "needs pytest and Python servers: cargo verify"]
 fn the_python_hook_passes_its_unit_tests() -> Result<()> {
-    python(&[&["pytest", "--quiet"]])
+    python(&[&["pytest", "--quiet", "--tb=short"]])
 }
 
 #[test]

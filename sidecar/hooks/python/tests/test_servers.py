@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import select
 from contextlib import closing
 
 import pytest
@@ -83,6 +84,15 @@ def test_an_old_log_time_does_not_close_the_connection(connection):
     observe(connection, ("decree-hook", HEADER))
     observe(connection, ("decree-hook", HEADER))
     assert connection.sock is kept
+
+
+@pytest.mark.parametrize("server", ["daphne"], indirect=True)
+def test_daphne_measures_idle_connections_with_the_real_clock(connection):
+    observe(connection, ("decree-hook", HEADER))
+    # Twisted runs its overdue timers when Daphne checks its applications, once a second.
+    closed, _, _ = select.select([connection.sock], [], [], 2)
+    assert not closed
+    assert is_real(observe(connection)[0])
 
 
 def test_waitress_measures_idle_connections_with_the_real_clock():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ..clock import keep_real_time
 from ..context import Request, Scope, current
 from ..patching import replaces
-from . import HEADER, Blocked, Reply, begin, end
+from . import HEADER, Blocked, Reply, begin, end, leave
 from .asgi_workarounds import keep_connection_after_failure, lift_queue_limit
 from .holding import hold_task
 
@@ -106,6 +106,16 @@ def patch_uvicorn(module: Any) -> None:
 def patch_daphne(module: Any) -> None:
     keep_real_time(module)
     _wrap_after(module.Server, "__init__", "application")
+    original = module.Server.handle_reply
+
+    # Twisted starts the connection's idle timer here. Set from an old log time, it would be overdue at once.
+    @replaces(module.Server, "handle_reply")
+    async def handle_reply(self: Any, *args: Any, **kwargs: Any) -> Any:
+        token = current.set(None)
+        try:
+            return await original(self, *args, **kwargs)
+        finally:
+            leave(token)
 
 
 def patch_gunicorn(module: Any) -> None:
