@@ -10,6 +10,7 @@ use decree_e2e::Namespace;
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::faults::{Direction, Peers, node_of};
 use decree_e2e::fixtures::agents::{Agent, is_serving};
+use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::SeededRng;
 use decree_e2e::util::wait;
 use decree_wire::pod::CONTAINER;
@@ -17,8 +18,6 @@ use serde_json::Value;
 
 /// Pods per group.
 pub(crate) const AGENTS: usize = 3;
-/// Time allowed for a group to recover from any fault.
-pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum and maximum duration of a pause or partition.
 const SHORTEST_MS: u64 = 1000;
@@ -27,6 +26,12 @@ const LONGEST_MS: u64 = 10_000;
 const GAP_MS: u64 = 4000;
 /// Free space on a disk before it is filled.
 const FREE_KIB: u64 = 24 << 10;
+
+/// Time allowed for a group to recover from any fault. Without snapshots, each pod of a rollout replays the whole log,
+/// and a long run's log is ten times as long.
+pub(crate) fn recovery_timeout() -> Duration {
+    Duration::from_secs(short_or_long(300, 900))
+}
 
 /// A fault target: a group, engine and Deployment that share one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +44,7 @@ pub(crate) struct Target {
 impl Target {
     /// Waits until the group is healthy.
     pub(crate) fn wait_recovered(self, namespace: &Namespace) -> Result<()> {
-        namespace.wait_group(self.name, AGENTS, AGENTS, RECOVERY_TIMEOUT)
+        namespace.wait_group(self.name, AGENTS, AGENTS, recovery_timeout())
     }
 }
 

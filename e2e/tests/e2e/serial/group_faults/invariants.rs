@@ -13,7 +13,7 @@ use decree_e2e::fixtures::agents::Agent;
 
 use super::application::{Application, ClientOperation};
 use super::clients::{Load, Observation};
-use super::injector::{AGENTS, RECOVERY_TIMEOUT};
+use super::injector::{AGENTS, recovery_timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn verify(namespace: &Namespace, load: &Load<'_>, observations: Vec<Observation>) -> Result<()> {
     let name = load.application.name();
     load.application.target().wait_recovered(namespace)?;
-    let agents = namespace.wait_agents(name, AGENTS, RECOVERY_TIMEOUT)?;
+    let agents = namespace.wait_agents(name, AGENTS, recovery_timeout())?;
     let digest = namespace.wait_equal_digests(&agents, TIMEOUT)?;
     println!("{name}: {}; digest {digest}", summary(&observations));
     ensure_all_writes_acknowledged(&observations)?;
