@@ -61,7 +61,7 @@ impl OpaBenchmark<'_> {
     }
 
     pub(crate) async fn writes_with_keys(&self) -> Result<()> {
-        let builds = self.builds.iter().filter(|build| build.has_keys).cloned().collect();
+        let builds = self.builds.iter().filter(|build| build.has_keys()).cloned().collect();
         self.write_and_replay("in OPA with keys", builds, add_keys).await
     }
 

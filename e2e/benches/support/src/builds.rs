@@ -23,15 +23,24 @@ pub struct BuildArguments {
 pub struct Build {
     pub name: String,
     pub program: PathBuf,
+    /// Whether it is one of the releases that `--beside` builds.
+    pub is_release: bool,
+}
+
+impl Build {
     /// Whether it supports keys, as all but the first releases do.
-    pub has_keys: bool,
+    #[must_use]
+    pub fn has_keys(&self) -> bool {
+        !self.is_release
+            || Release::of_commit(&self.name).is_ok_and(|release| release.level >= CONCURRENCY_LEVEL)
+    }
 }
 
 impl BuildArguments {
     /// Compiles what is missing. Returns the build under test, followed by those of `--beside`.
     pub fn resolve(&self, cluster: &TestCluster, progress: &Progress) -> Result<Vec<Build>> {
         let sidecar = sidecar_or_build(self.sidecar.clone(), cluster, progress)?;
-        let mut builds = vec![Build { name: "Decree".into(), program: sidecar, has_keys: true }];
+        let mut builds = vec![Build { name: "Decree".into(), program: sidecar, is_release: false }];
         for name in &self.beside {
             let is_release = !name.contains('/');
             let program = if is_release {
@@ -39,8 +48,7 @@ impl BuildArguments {
             } else {
                 PathBuf::from(name)
             };
-            let has_keys = !is_release || Release::of_commit(name)?.level >= CONCURRENCY_LEVEL;
-            builds.push(Build { name: name.clone(), program, has_keys });
+            builds.push(Build { name: name.clone(), program, is_release });
         }
         Ok(builds)
     }

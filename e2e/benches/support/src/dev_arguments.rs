@@ -46,9 +46,10 @@ pub struct DevBuildArguments {
 impl DevBuildArguments {
     /// Returns the build under test, followed by those of `--beside`.
     pub fn resolve(self) -> Result<Vec<Build>> {
-        let mut builds = vec![Build { name: "Decree".into(), program: self.dev.prepare()?, has_keys: true }];
+        let mut builds =
+            vec![Build { name: "Decree".into(), program: self.dev.prepare()?, is_release: false }];
         for program in self.beside {
-            builds.push(Build { name: program.display().to_string(), program, has_keys: true });
+            builds.push(Build { name: program.display().to_string(), program, is_release: false });
         }
         Ok(builds)
     }

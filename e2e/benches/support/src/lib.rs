@@ -5,6 +5,7 @@ pub mod builds;
 mod ca;
 pub mod chart;
 pub mod clients;
+mod compat;
 mod config;
 pub mod counter;
 pub mod dev_arguments;

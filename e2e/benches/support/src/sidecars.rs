@@ -22,7 +22,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The sidecar processes, killed on drop.
 #[derive(Debug)]
 pub struct Group {
-    children: Vec<Child>,
+    pub(crate) children: Vec<Child>,
     _directory: tempfile::TempDir,
     /// Listener addresses, leader first.
     endpoints: Vec<Endpoints>,
