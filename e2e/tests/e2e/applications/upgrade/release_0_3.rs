@@ -1,6 +1,6 @@
 //! Opens the exports and `decree dev` directories of release 0.3.0, with keys, a handover and unsent events.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -8,11 +8,11 @@ use decree_e2e::client::{Client, Request};
 use decree_e2e::parts::{Parts, Release};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::endpoint::{Endpoint, Event};
+use super::endpoint::Event;
+use super::project::Project;
 use crate::applications::session::{Session, until};
-use crate::applications::{problems, programs, run};
+use crate::applications::{problems, programs};
 
 const APPROVER: &str = env!("CARGO_BIN_EXE_approver");
 /// The keys. Release 0.3.0 derives none from the last one.
@@ -25,10 +25,10 @@ const LIMITS: [u64; 3] = [100, 50, 80];
 fn directories_and_exports_open_with_keys_a_handover_and_unsent_events() -> Result<()> {
     let old = Parts::locate()?.released(Release::V0_3).join("decree");
     let new = programs()?.join("decree");
-    let project = Project::create()?;
+    let project = create_project()?;
     let history = write_history(&project, &old)?;
     // A directory that started from an export has its own format.
-    drop(project.start(&old, "imported", &["--from=old.decree"])?);
+    drop(start(&project, &old, "imported", &["--from=old.decree"])?);
 
     project.run(&new, &["inspect", "old.decree"])?;
     project.run(&new, &["export", "--state-dir=original", "-o", "new.decree"])?;
@@ -55,16 +55,16 @@ struct History {
 
 /// Pays before an outage of the endpoint, during it, and after a handover. Leaves `original` and `old.decree`.
 fn write_history(project: &Project, decree: &Path) -> Result<History> {
-    project.set_limit(LIMITS[0])?;
+    set_limit(project, LIMITS[0])?;
     project.endpoint.respond_with(200);
-    let mut session = project.start(decree, "original", &[])?;
+    let mut session = start(project, decree, "original", &[])?;
     let mut decisions = pay_all(&session, "sent", LIMITS[0])?;
     let sent = decisions.len();
     wait_backlog(&session, sent, 0)?;
 
     project.endpoint.respond_with(503);
     decisions.extend(pay_all(&session, "before", LIMITS[0])?);
-    project.hand_over(&session, LIMITS[1])?;
+    hand_over(project, &session, LIMITS[1])?;
     decisions.extend(pay_all(&session, "after", LIMITS[1])?);
     wait_backlog(&session, decisions.len(), decisions.len() - sent)?;
     let attempted = until("an attempt", || Ok(project.endpoint.received().into_iter().next()))?;
@@ -83,9 +83,9 @@ fn continue_history(
     flags: &[&str],
     history: &History,
 ) -> Result<()> {
-    project.set_limit(LIMITS[1])?;
+    set_limit(project, LIMITS[1])?;
     project.endpoint.respond_with(200);
-    let mut session = project.start(decree, state, flags)?;
+    let mut session = start(project, decree, state, flags)?;
     let mut decisions = history.decisions.clone();
     ensure_state(&session, &decisions)?;
     for decision in &decisions {
@@ -100,7 +100,7 @@ fn continue_history(
         let story: Value = serde_json::from_str(&story).context(story)?;
         ensure!(story["classes"][0]["key"].is_string(), "{id} has no key: {story}");
     }
-    project.hand_over(&session, LIMITS[2])?;
+    hand_over(project, &session, LIMITS[2])?;
     decisions.extend(pay_all(&session, "released", LIMITS[2])?);
     ensure_state(&session, &decisions)?;
 
@@ -155,63 +155,30 @@ fn wait_backlog(session: &Session, events: usize, backlog: usize) -> Result<()> 
     })
 }
 
-/// A directory with the engine's manifest, the data, and the file `limit`, which simulates a change of code.
-struct Project {
-    directory: TempDir,
-    endpoint: Endpoint,
+fn create_project() -> Result<Project> {
+    let rule = json!({"methods": ["POST"], "pathPrefix": "/payments", "key": {"json": "/payer"}});
+    let class = json!({
+        "class": "rules",
+        "app": {"port": 8080, "stateCheck": {"path": "/snapshot"}},
+        "replicate": {"service": {"name": "payments"}, "concurrency": 4, "rules": [rule]},
+        "snapshot": {"http": {"save": "/snapshot", "load": "/restore"}},
+        "rollout": {"strategy": "Handover"},
+    });
+    Project::create("payments", &class, &json!({"class": "rules", "pathPrefix": "/payments"}))
 }
 
-impl Project {
-    fn create() -> Result<Self> {
-        let project = Self { directory: tempfile::tempdir()?, endpoint: Endpoint::start()? };
-        let rule = json!({"methods": ["POST"], "pathPrefix": "/payments", "key": {"json": "/payer"}});
-        let class = json!({
-            "class": "rules",
-            "app": {"port": 8080, "stateCheck": {"path": "/snapshot"}},
-            "replicate": {"service": {"name": "payments"}, "concurrency": 4, "rules": [rule]},
-            "snapshot": {"http": {"save": "/snapshot", "load": "/restore"}},
-            "rollout": {"strategy": "Handover"},
-        });
-        let from = json!({"class": "rules", "pathPrefix": "/payments"});
-        let engine = json!({
-            "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "payments"},
-            "spec": {
-                "consensusGroup": {"name": "payments"},
-                "snapshots": {},
-                "upstreams": [{"name": "ledger", "url": project.endpoint.url()}],
-                "subscriptions": [{"name": "book", "from": from, "to": {"upstream": "ledger", "path": "/events"}}],
-                "agents": [class],
-            },
-        });
-        std::fs::write(project.file("engine.json"), engine.to_string())?;
-        Ok(project)
-    }
+/// Writes the file `limit`, which simulates a change of code.
+fn set_limit(project: &Project, limit: u64) -> Result<()> {
+    Ok(std::fs::write(project.file("limit"), limit.to_string())?)
+}
 
-    fn file(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
+fn start(project: &Project, decree: &Path, state: &str, flags: &[&str]) -> Result<Session> {
+    let approver = ["--", "sh", "-c", r#"exec "$0" --port "$PORT" --limit "$(cat limit)""#, APPROVER];
+    project.start(Command::new(decree), state, &[flags, &approver].concat())
+}
 
-    fn set_limit(&self, limit: u64) -> Result<()> {
-        Ok(std::fs::write(self.file("limit"), limit.to_string())?)
-    }
-
-    fn run(&self, decree: &Path, arguments: &[&str]) -> Result<String> {
-        run(Command::new(decree).args(arguments).current_dir(&self.directory))
-    }
-
-    fn start(&self, decree: &Path, state: &str, flags: &[&str]) -> Result<Session> {
-        let mut command = Command::new(decree);
-        command.current_dir(&self.directory);
-        command
-            .args(["dev", "-f", "engine.json", "--listen=0", "--agents=2", "--state-dir", state])
-            .args(flags);
-        command.args(["--", "sh", "-c", r#"exec "$0" --port "$PORT" --limit "$(cat limit)""#, APPROVER]);
-        Session::of_command(&mut command, &self.file(state), true)?.ready()
-    }
-
-    fn hand_over(&self, session: &Session, limit: u64) -> Result<()> {
-        self.set_limit(limit)?;
-        kill_process(Pid::from_child(&session.process), Signal::HUP)?;
-        until("the handover", || Ok(session.output().contains("every copy runs revision").then_some(())))
-    }
+fn hand_over(project: &Project, session: &Session, limit: u64) -> Result<()> {
+    set_limit(project, limit)?;
+    kill_process(Pid::from_child(&session.process), Signal::HUP)?;
+    until("the handover", || Ok(session.output().contains("every copy runs revision").then_some(())))
 }

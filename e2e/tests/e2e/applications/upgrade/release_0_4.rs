@@ -7,11 +7,10 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::parts::{Parts, Release};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::endpoint::Endpoint;
+use super::project::Project;
 use crate::applications::session::{Session, until};
-use crate::applications::{java, problems, programs, run, send};
+use crate::applications::{java, problems, programs, send};
 
 /// Gives each process a first state that no other has.
 const FIRST_START: (&str, &str) = (
@@ -30,7 +29,7 @@ const OUTSIDE_THE_LOG: &str = "added outside the log";
 fn directories_and_exports_open_with_java_an_origin_a_resync_and_a_refused_event() -> Result<()> {
     let old = Parts::locate()?.released(Release::V0_4).join("decree");
     let new = programs()?.join("decree");
-    let project = Project::create()?;
+    let project = create_project()?;
     let [before_resync, whole] = write_history(&project, &old)?;
 
     project.run(&new, &["export", "--state-dir=original", "-o", "new.decree"])?;
@@ -69,10 +68,10 @@ impl History {
 /// Leaves the directory `original`, and the exports `origin.decree` and `old.decree`. Returns the history of each export.
 fn write_history(project: &Project, decree: &Path) -> Result<[History; 2]> {
     let export = |file| project.run(decree, &["export", "--state-dir=original", "-o", file]);
-    let wait_events = |counts| project.wait_events(decree, "original", counts);
+    let wait_events = |counts| wait_events(project, decree, "original", counts);
     let mut history = History::default();
     project.endpoint.respond_with(200);
-    let mut session = project.start(decree, "original", &[])?;
+    let mut session = start(project, decree, "original", &[])?;
     history.order(&session, "first")?;
     until("the first event", || Ok(project.endpoint.received().pop()))?;
     wait_events("0 waiting, 0 refused")?;
@@ -109,7 +108,7 @@ fn continue_history(
     history: &History,
 ) -> Result<()> {
     project.endpoint.respond_with(200);
-    let mut session = project.start(decree, state, flags)?;
+    let mut session = start(project, decree, state, flags)?;
     for (id, response) in &history.orders {
         let retried = order(&session, id)?;
         ensure!(retried == *response, "a retry got {retried} instead of {response}");
@@ -120,14 +119,14 @@ fn continue_history(
     let upgraded = order(&session, "upgraded")?;
     ensure!(shared_state(&session)? == format!("{opened}\n{upgraded}"), "the state lacks {upgraded}");
     let mut expected: Vec<&String> = history.unsent.iter().chain([&upgraded]).collect();
-    project.wait_received(&expected)?;
+    wait_received(project, &expected)?;
     if let Some(refused) = &history.refused {
-        project.wait_events(decree, state, "0 waiting, 1 refused")?;
+        wait_events(project, decree, state, "0 waiting, 1 refused")?;
         project.run(decree, &["events", "--state-dir", state, "--resend=all"])?;
         expected.push(refused);
-        project.wait_received(&expected)?;
+        wait_received(project, &expected)?;
     }
-    project.wait_events(decree, state, "0 waiting, 0 refused")?;
+    wait_events(project, decree, state, "0 waiting, 0 refused")?;
     ensure!(session.interrupt()?, "decree dev did not stop cleanly");
     Ok(())
 }
@@ -149,66 +148,41 @@ fn shared_state(session: &Session) -> Result<String> {
     Ok(states.remove(0))
 }
 
-/// A directory with the engine's manifest, the compiled application and the data.
-struct Project {
-    directory: TempDir,
-    endpoint: Endpoint,
+fn create_project() -> Result<Project> {
+    let class = json!({
+        "class": "orders",
+        "app": {"port": 8080, "deterministic": {"runtime": "Java"}},
+        "replicate": {"service": {"name": "orders"}, "rules": [{"methods": ["POST"], "pathPrefix": "/orders"}]},
+        "snapshot": {"http": {"save": "/state", "load": "/restore"}},
+        "rollout": {"strategy": "Handover", "initialState": "FirstPod"},
+    });
+    let project = Project::create("orders", &class, &json!({"class": "orders"}))?;
+    java::compile(project.directory.path(), &[java::ORDERS, FIRST_START])?;
+    Ok(project)
 }
 
-impl Project {
-    fn create() -> Result<Self> {
-        let project = Self { directory: tempfile::tempdir()?, endpoint: Endpoint::start()? };
-        java::compile(project.directory.path(), &[java::ORDERS, FIRST_START])?;
-        let class = json!({
-            "class": "orders",
-            "app": {"port": 8080, "deterministic": {"runtime": "Java"}},
-            "replicate": {"service": {"name": "orders"}, "rules": [{"methods": ["POST"], "pathPrefix": "/orders"}]},
-            "snapshot": {"http": {"save": "/state", "load": "/restore"}},
-            "rollout": {"strategy": "Handover", "initialState": "FirstPod"},
-        });
-        let to = json!({"upstream": "ledger", "path": "/events"});
-        let engine = json!({
-            "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "orders"},
-            "spec": {
-                "consensusGroup": {"name": "orders"},
-                "snapshots": {},
-                "upstreams": [{"name": "ledger", "url": project.endpoint.url()}],
-                "subscriptions": [{"name": "book", "from": {"class": "orders"}, "to": to}],
-                "agents": [class],
-            },
-        });
-        std::fs::write(project.directory.path().join("engine.json"), engine.to_string())?;
-        Ok(project)
-    }
+fn start(project: &Project, decree: &Path, state: &str, flags: &[&str]) -> Result<Session> {
+    let mut command = Command::new(decree);
+    command.env("JAVA_TOOL_OPTIONS", java::OPTIONS);
+    let rest = ["--start-timeout=90", "--", "java", "FirstStart", "{port}"];
+    project.start(command, state, &[flags, &rest].concat())
+}
 
-    fn run(&self, decree: &Path, arguments: &[&str]) -> Result<String> {
-        run(Command::new(decree).args(arguments).current_dir(&self.directory))
-    }
+/// Waits until `decree events` prints these counts.
+fn wait_events(project: &Project, decree: &Path, state: &str, counts: &str) -> Result<()> {
+    until(counts, || {
+        let listed = project.run(decree, &["events", "--state-dir", state])?;
+        ensure!(listed.contains(counts), "{listed}");
+        Ok(Some(()))
+    })
+}
 
-    fn start(&self, decree: &Path, state: &str, flags: &[&str]) -> Result<Session> {
-        let mut command = Command::new(decree);
-        command.current_dir(&self.directory).env("JAVA_TOOL_OPTIONS", java::OPTIONS);
-        command.args(["dev", "-f", "engine.json", "--listen=0", "--agents=2", "--start-timeout=90"]);
-        command.args(["--state-dir", state]).args(flags).args(["--", "java", "FirstStart", "{port}"]);
-        Session::of_command(&mut command, &self.directory.path().join(state), true)?.ready()
-    }
-
-    /// Waits until `decree events` prints these counts.
-    fn wait_events(&self, decree: &Path, state: &str, counts: &str) -> Result<()> {
-        until(counts, || {
-            let listed = self.run(decree, &["events", "--state-dir", state])?;
-            ensure!(listed.contains(counts), "{listed}");
-            Ok(Some(()))
-        })
-    }
-
-    /// Waits until the endpoint has received exactly these responses as events.
-    fn wait_received(&self, expected: &[&String]) -> Result<()> {
-        until("the events", || {
-            let received: Vec<Value> =
-                self.endpoint.received().into_iter().map(|event| event.decision).collect();
-            ensure!(json!(received) == json!(expected), "{received:?} instead of {expected:?}");
-            Ok(Some(()))
-        })
-    }
+/// Waits until the endpoint has received exactly these responses as events.
+fn wait_received(project: &Project, expected: &[&String]) -> Result<()> {
+    until("the events", || {
+        let received: Vec<Value> =
+            project.endpoint.received().into_iter().map(|event| event.decision).collect();
+        ensure!(json!(received) == json!(expected), "{received:?} instead of {expected:?}");
+        Ok(Some(()))
+    })
 }
