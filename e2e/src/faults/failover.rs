@@ -106,18 +106,18 @@ impl Namespace {
     ) -> Result<Duration> {
         wait_responses(timings, Instant::now())?;
         let cluster = self.cluster();
+        // The clock starts after the fault, because the old leader can still commit a command sent during it.
         match fault {
             FailoverFault::Killed => {
-                let process = cluster.container_process(target, CONTAINER)?;
+                cluster.container_process(target, CONTAINER)?.kill()?;
                 let at = Instant::now();
-                process.kill()?;
                 wait_responses(timings, at)?;
                 first_since(timings, at)
             }
             FailoverFault::Disconnected => {
                 let node = node_of(target)?;
-                let at = Instant::now();
                 cluster.cut_node(node)?;
+                let at = Instant::now();
                 let responded = wait_responses(timings, at);
                 cluster.heal_node(node)?;
                 responded?;
