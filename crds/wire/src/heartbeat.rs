@@ -303,6 +303,8 @@ pub mod reason {
     pub const APPLICATION_OVERDUE: &str = "ApplicationOverdue";
     /// The lag is above `failureDetection.maxLag` while at least half of the class keeps up.
     pub const LAGGING: &str = "Lagging";
+    /// Commands arrive faster than the application applies them, and clients go without a result.
+    pub const OVERLOADED: &str = "Overloaded";
     /// The command in delivery is waiting for a recorded call.
     pub const WAITING_FOR_CALL: &str = "WaitingForCall";
     /// The application rejects a command because its recorded call failed. The command is retried without limit.

@@ -78,6 +78,9 @@ pub struct Extensions {
     /// The lag in milliseconds above which an agent is not ready, if at least half of its class keeps up. Zero is off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag_ms: Option<u64>,
+    /// How the agent treats more commands than its application can apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<Overload>,
     /// Set if the local API is restricted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub local_api: Option<LocalApi>,
@@ -102,6 +105,24 @@ pub struct Extensions {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_before: Option<Position>,
+}
+
+/// How an agent treats more commands than its application can apply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Overload {
+    /// Whether requests wait before the log while the application is busy. Otherwise they are ordered at once.
+    pub queue: bool,
+    /// The number of unprocessed log entries at which commands with `Prefer: respond-async` are refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_async_backlog: Option<u64>,
+}
+
+impl Default for Overload {
+    fn default() -> Self {
+        Self { queue: true, max_async_backlog: None }
+    }
 }
 
 /// How an engine starts from an export.
@@ -195,6 +216,9 @@ impl Extensions {
         }
         if extensions.file_checks.values().any(|every_ms| *every_ms < 1000) {
             errors.push("the intervals in fileChecks must be at least 1000".into());
+        }
+        if extensions.overload.is_some_and(|overload| overload.max_async_backlog == Some(0)) {
+            errors.push("overload.maxAsyncBacklog must be at least 1".into());
         }
         if extensions.files().any(|file| file.contains('/')) {
             errors.push("referenced files must be in the same directory as the configuration".into());
