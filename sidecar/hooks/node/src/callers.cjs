@@ -10,13 +10,19 @@ const { isIntermediary } = require('./tracers.cjs');
 /** Packages that only draw for their caller, besides those of `isIntermediary`. */
 const WRAPPERS = new Set(['@lukeed/csprng', 'crypto-random-string', 'lodash', 'lodash-es', 'randombytes', 'short-uuid']);
 const PACKAGE = /^.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/;
-/** The cost of a stack grows with its depth, and most draws need only one frame. */
-const DEPTHS = [1, 24];
+const MAX_DEPTH = 24;
 /** A program can compile any number of scripts. */
 const MAX_CACHED_FILES = 10_000;
 
 /** @type {Map<string, string | undefined>} */
 const sources = new Map();
+/**
+ * The frames that each entry's last search needed. The cost of a stack grows with its depth, so the next search tries
+ * that many first. Its result is the same for any first depth.
+ *
+ * @type {WeakMap<Function, number>}
+ */
+const depths = new WeakMap();
 
 /**
  * Returns the context for a draw by the calling code.
@@ -34,13 +40,16 @@ function forCaller(context, entry = forCaller) {
  * @param {Function} entry
  */
 function callerName(entry) {
-  for (const depth of DEPTHS) {
+  for (const depth of [depths.get(entry) ?? 1, MAX_DEPTH]) {
+    let searched = 0;
     for (const frame of captureFrames(depth, entry)) {
+      searched += 1;
       const file = fileOf(frame);
       if (sources.size >= MAX_CACHED_FILES) sources.clear();
       if (!sources.has(file)) sources.set(file, sourceName(file));
       const source = sources.get(file);
       if (source === undefined) continue;
+      if (searched !== depth) depths.set(entry, searched);
       // Which of Node.js's functions runs a callback, if any, depends on timing and on the release.
       return file.startsWith('node:') ? '' : `${source}:${frame.getFunctionName() ?? ''}`;
     }

@@ -41,8 +41,12 @@ class Command {
    * @type {number | undefined}
    */
   respondedAt;
-  /** Set some time after the response. Remaining work then gets the real clock and randomness. */
-  expired = false;
+  /**
+   * Shared by the commands that responded at about the same time.
+   *
+   * @type {{ hasEnded: boolean } | undefined}
+   */
+  gracePeriod;
   /** Whether an ES module was loaded during the command, and so might be evaluated in its context. */
   mayImport = false;
   #logTime;
@@ -63,6 +67,11 @@ class Command {
     /** The latest time that any of the command's timers has reached. */
     this.latestTime = time;
     this.context = new Context(new Clock(this, new Instant(time)), new Generator(entropy));
+  }
+
+  /** True from some time after the response. Remaining work then gets the real clock and randomness. */
+  get expired() {
+    return this.gracePeriod?.hasEnded === true;
   }
 
   /** Returns a version 6 UUID that is greater than all earlier ones: the log time, 40 bits of position, and a count. */

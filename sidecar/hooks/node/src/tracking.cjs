@@ -20,8 +20,8 @@ let liveCommands = 0;
 let latestCommand;
 /** @type {Set<Command>} */
 const commandsInFlight = new Set();
-/** @type {Command[]} */
-let expiryBatch = [];
+/** It only counts its commands, so that the garbage collector can free them while that is still cheap. */
+let expiryBatch = { size: 0, hasEnded: false };
 
 /** Returns the context of the running code, or `undefined` if the code gets the real clock and randomness. */
 function currentContext() {
@@ -90,15 +90,16 @@ function beginCommand(version, position, time, entropy) {
 function endCommand(command) {
   if (!commandsInFlight.delete(command)) return;
   command.respondedAt = Math.max(command.context.clock.instant.time, command.latestTime);
-  if (expiryBatch.push(command) === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
+  command.gracePeriod = expiryBatch;
+  if (++expiryBatch.size === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
 }
 
 function closeBatch() {
   const batch = expiryBatch;
-  expiryBatch = [];
+  expiryBatch = { size: 0, hasEnded: false };
   startTimer(() => {
-    for (const command of batch) command.expired = true;
-    liveCommands -= batch.length;
+    batch.hasEnded = true;
+    liveCommands -= batch.size;
     // Before Node.js 24, an enabled storage slows down every promise, including those of reads.
     if (liveCommands === 0) storage.disable();
   }, GRACE_PERIOD_MS);

@@ -50,6 +50,15 @@ test('a library that wraps a generator draws for its caller', async () => {
   assert.deepEqual(await drawIn(`${wrapper}()`, ['/app/orders.js', 'create']), [VECTORS['Math.random()']]);
 });
 
+test('a caller is found through up to 23 wrappers, whatever the depth of the previous draw', async () => {
+  const source = '(function wrap(depth) { return depth > 1 ? wrap(depth - 1) : Math.random(); })';
+  const wrapper = `require("node:vm").runInThisContext("${source}", "/node_modules/nanoid/index.js")`;
+  for (const depth of [1, 5, 5, 2, 23, 24, 1]) {
+    const [value] = await drawIn(`${wrapper}(${depth})`, ['/app/orders.js', 'create']);
+    assert.equal(value === VECTORS['Math.random()'], depth < 24, `${depth} wrappers`);
+  }
+});
+
 test('short waits count only beyond their total', () => {
   const elapsed = (waits) => waits.reduce((instant, wait) => instant.afterWait(wait, 4), new Instant(0)).shownTime();
   const cases = [[250], [251], Array(40).fill(50), Array(41).fill(50), Array(42).fill(50), [100, 3000, 100]];
