@@ -52,7 +52,7 @@ where
     let filter = filter.add_directive(decree_pulsar::LOG_DIRECTIVE.parse()?);
     tracing_subscriber::fmt().json().flatten_event(true).with_span_list(false).with_env_filter(filter).init();
     // Two dependencies use the process-wide rustls provider, so choose it explicitly.
-    let installed = rustls::crypto::ring::default_provider().install_default();
+    let installed = decree_tls::provider().as_ref().clone().install_default();
     anyhow::ensure!(installed.is_ok(), "a TLS provider was installed before ring");
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

@@ -149,7 +149,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
 /// them.
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     // This fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = decree_tls::provider().as_ref().clone().install_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the async runtime")?.block_on(work)
 }

@@ -19,6 +19,7 @@ pub use proxy::ProxyConnector;
 pub use unverified::unverified;
 
 /// The cryptography provider. It does not depend on a process-wide default being installed.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, which SECURITY.md states")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -136,7 +136,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_token_is_read_from_the_pods_namespace_or_the_missing_permission_is_named() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = decree_tls::provider().as_ref().clone().install_default();
         let api_server = tiny_http::Server::http("127.0.0.1:0").unwrap();
         let server = format!("http://{}", api_server.server_addr());
         std::thread::spawn(move || {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::pem;
 
 use crate::pki::ca::Material;
@@ -26,7 +25,7 @@ pub enum Error {
 pub fn server(material: &Material) -> Result<Arc<ServerConfig>, Error> {
     let chain = decree_tls::certificates(&material.certificate)?;
     let key = decree_tls::private_key(&material.key)?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(decree_tls::provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;

@@ -88,7 +88,7 @@ async fn an_endless_body_passes_the_check_and_a_truncated_one_fails() {
 async fn an_https_check_does_not_verify_the_certificate() {
     let certified = rcgen::generate_simple_self_signed(vec!["another.example".into()]).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = decree_tls::provider();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -62,7 +62,7 @@ pub(crate) async fn serve_tls(router: Router, serving: &Authority) -> SocketAddr
     let (certificate, key) = serving.sign_host("localhost");
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = decree_tls::provider();
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -60,6 +60,7 @@ fn config(material: &Value) -> Result<ClientConfig> {
     let key = material["key"].as_str().context("find the certificate's key")?;
     let chain: Result<Vec<CertificateDer<'static>>, _> =
         CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
+    #[expect(deprecated, reason = "the product uses ring too")]
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -103,6 +104,7 @@ impl ServerCertVerifier for AcceptAnyServer {
         Ok(HandshakeSignatureValid::assertion())
     }
 
+    #[expect(deprecated, reason = "the product uses ring too")]
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         ring::default_provider().signature_verification_algorithms.supported_schemes()
     }

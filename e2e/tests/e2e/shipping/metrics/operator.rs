@@ -65,6 +65,7 @@ fn objects() -> [(String, Value); 3] {
 
 /// Sends an empty request to the webhook's port, and waits for the response.
 fn post(api: &ApiServer, webhook: SocketAddr, path: &str) -> Result<()> {
+    #[expect(deprecated, reason = "the product uses ring too")]
     let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(webhook_ca(api)?)

@@ -6,7 +6,6 @@ use decree_wire::identity::Operator;
 use hyper::server::conn::http2 as server;
 use hyper::service::service_fn;
 use rcgen::{CertificateParams, KeyPair};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -37,7 +36,7 @@ fn config(material: &Material) -> ServerConfig {
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(&issued.authorities));
-    let provider = Arc::new(ring::default_provider());
+    let provider = decree_tls::provider();
     let clients =
         WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
     let key = PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).unwrap();
