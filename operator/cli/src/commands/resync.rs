@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use decree_operator::model::resync::obstacle;
 use decree_wire::resync::Resync;
+use decree_wire::settings::RESYNC_LEVEL;
 use serde::Serialize;
 
 mod channel;
@@ -24,7 +25,7 @@ use progress::Attempt;
 /// needs a running engine, so it cannot read an export. See docs/how-to/find-divergence.md#resync.
 ///
 /// `-o json` prints the annotation's value as `request`, the `pods`, the `verifier`, every `contradicted`
-/// response, and the resync's `position`.
+/// response, the resync's `position`, and `raisesLevelTo` if the log needs a higher protocol level.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -53,6 +54,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Report {
     /// The value of the annotation.
     request: String,
@@ -60,6 +62,22 @@ struct Report {
     preview: Preview,
     /// Where the class took the state. `None` if it has not done so yet.
     position: Option<u64>,
+    /// The protocol level that the request gives the log, if that is higher than its current one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    raises_level_to: Option<u32>,
+}
+
+impl Report {
+    fn describe(&self) -> String {
+        let mut text = self.preview.describe();
+        if let Some(level) = self.raises_level_to {
+            text += &format!(
+                "\nThe request permanently raises the log to protocol level {level}, even if the resync fails. \
+                 You can then no longer roll Decree back to a release before 0.5.0.\n"
+            );
+        }
+        text
+    }
 }
 
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
@@ -79,18 +97,17 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     let request = request(&chosen.name, status, with_release)?;
     let preview = Box::pin(Preview::read(&engine, chosen, class, with_release)).await?;
     preview.check_verifier()?;
-    let mut report = Report { request: request.to_string(), preview, position: None };
+    let raises_level_to = (declared.level < RESYNC_LEVEL).then_some(RESYNC_LEVEL);
+    let mut report = Report { request: request.to_string(), preview, position: None, raises_level_to };
     if options.dry_run {
         let how = channel::describe(&source, &request);
-        options
-            .output
-            .print(&report, |report| format!("{}\nNothing was changed. {how}", report.preview.describe()));
+        options.output.print(&report, |report| format!("{}\nNothing was changed. {how}", report.describe()));
         return Ok(());
     }
 
     let consequence = format!(
         "{}\nIf the resync succeeds, the other pods of class {class} lose their state. This cannot be undone.",
-        report.preview.describe()
+        report.describe()
     );
     options.confirmation.prompt(&consequence, &format!("Keep the state of {}?", chosen.name))?;
     let attempt = Attempt { source: &source, name: &name, request: &request, wait: &options.wait };

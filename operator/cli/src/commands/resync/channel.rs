@@ -17,11 +17,13 @@ pub(super) struct Declared {
     pub(super) agent: Agent,
     /// Another revision than the active one is wanted.
     pub(super) has_pending_release: bool,
+    /// The log's protocol level. The lowest if the status does not have it.
+    pub(super) level: u32,
 }
 
 #[cfg_attr(decree_quickstart, expect(unused_variables, clippy::unused_async))]
 pub(super) async fn declared(source: &Source, name: &EngineName, class: &str) -> Result<Declared> {
-    let (spec, has_pending_release) = match source {
+    let (spec, has_pending_release, level) = match source {
         #[cfg(not(decree_quickstart))]
         Source::Cluster(cluster) => {
             let engine = cluster.engine(&name.name).await?;
@@ -32,15 +34,20 @@ pub(super) async fn declared(source: &Source, name: &EngineName, class: &str) ->
                     && rollout.active.is_some()
                     && rollout.wanted != rollout.active
             });
-            (engine.spec, is_pending)
+            let status = engine.status.unwrap_or_default();
+            let settings =
+                status.log.and_then(|log| log.settings).or(status.topic.and_then(|topic| topic.settings));
+            let level = settings.and_then(|settings| u32::try_from(settings.level?).ok());
+            (engine.spec, is_pending, level.unwrap_or(decree_wire::settings::BASE_LEVEL))
         }
-        Source::Dev(root) => (local_spec(root)?, false),
+        Source::Dev(root) => (local_spec(root)?, false, decree_wire::PROTOCOL_LEVEL),
         Source::Export(_) => bail!("an export has no running agents"),
     };
     let agent = spec.agents.into_iter().find(|agent| agent.class == class);
     Ok(Declared {
         agent: agent.with_context(|| format!("the engine has no class {class}"))?,
         has_pending_release,
+        level,
     })
 }
 
