@@ -4,6 +4,9 @@
 //! `kubectl explain`, so they are written for cluster users and contain no Rust links. [`labels`] defines the
 //! labels, annotations and derived object names.
 //!
+//! Most structs here are exhaustive, so they cannot gain fields. The newer fields are in [`engine::additions`] and
+//! [`group::additions`], and you get them from the resource, as with [`DecisionEngine::spec_additions`].
+//!
 //! ```
 //! let engine: decree_crds::DecisionEngine = serde_yaml::from_str(
 //!     "
@@ -29,6 +32,7 @@ extern crate self as kube;
 #[cfg(decree_quickstart)]
 extern crate self as schemars;
 
+mod additions;
 mod compat;
 pub mod engine;
 pub mod group;

@@ -128,7 +128,7 @@ fn manifest() -> Value {
             "snapshots": {},
             "agents": [{
                 "class": "bench",
-                "app": {"port": 8080, "stateCheck": {"path": "volume", "every": "1s"}},
+                "app": {"port": 8080, "volumeCheck": {"every": "1s", "underLoad": true}},
                 "snapshot": {"volume": {"name": "data"}},
                 "replicate": {"rules": [{"methods": ["POST"], "pathPrefix": "/"}]},
             }],

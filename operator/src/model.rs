@@ -4,6 +4,7 @@
 pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
+mod duration;
 #[cfg(not(decree_quickstart))]
 #[cfg_attr(not(feature = "controller"), allow(dead_code))]
 pub(crate) mod env_defaults;
@@ -24,5 +25,6 @@ mod rules;
 pub mod sidecar_config;
 pub mod skip;
 pub mod spec;
+pub mod spellings;
 pub mod subscriptions;
 pub mod validate;

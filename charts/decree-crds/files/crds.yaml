@@ -263,14 +263,12 @@ spec:
                         stateCheck:
                           description: |-
                             Compares the application's whole state across agents, also while they are idle, to detect lost state and
-                            writes that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`.
+                            writes that bypass the log. The state is the response to a GET. To compare files, use `volumeCheck`.
                             Default: no check. See docs/how-to/find-divergence.md#compare-the-state.
                           nullable: true
                           properties:
                             every:
-                              description: |-
-                                Interval between checks. Commands wait while a check runs. A volume is checked at snapshots and while the agent
-                                is idle, and under load only if this is 1s. Range: 1s to 24h. Default: 10s.
+                              description: 'Interval between checks. Commands wait while a check runs. Range: 1s to 24h. Default: 10s.'
                               maxLength: 16
                               type: string
                               x-kubernetes-validations:
@@ -279,8 +277,8 @@ spec:
                             path:
                               description: |-
                                 Path to request, for example `/v1/data`. The response must have status 200, and a body that depends only on the
-                                applied commands. The word `volume` compares the files of `snapshot.volume` instead: SQLite databases by schema and
-                                rows, and other files by content.
+                                applied commands. The word `volume` is an older spelling of `volumeCheck`, in which `every: 1s` also means
+                                `underLoad`. If you set both, they must agree.
                               maxLength: 1024
                               minLength: 1
                               type: string
@@ -292,7 +290,7 @@ spec:
                           type: object
                         stateCheckIgnore:
                           description: |-
-                            Up to 32 JSON pointers to fields of the state that `stateCheck` leaves out, such as `/runs/*/duration`. A segment
+                            Up to 32 JSON pointers to fields of the state that a state check leaves out, such as `/runs/*/duration`. A segment
                             `*` matches every member or element. For a volume, a pointer is a path, and then a SQLite table and a column, as
                             in `/logs/*.txt` or `/shop.db/users/last_seen`. Changes are recorded in the log and apply from that position.
                           items:
@@ -323,9 +321,36 @@ spec:
                           x-kubernetes-validations:
                           - message: app.streamTimeout must use the units ms, s, m or h, and be from 1s to 24h, for example 10m
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                        volumeCheck:
+                          description: |-
+                            A state check that compares the files of `snapshot.volume` across agents: SQLite databases by schema and rows,
+                            and other files by content. `{}` turns it on. Use it instead of `stateCheck`. Default: no check. See
+                            docs/how-to/find-divergence.md#compare-files.
+                          nullable: true
+                          properties:
+                            every:
+                              description: |-
+                                Interval between checks while the agent is idle. The files are also checked at each snapshot. Range: 1s to 24h.
+                                Default: 10s.
+                              maxLength: 16
+                              nullable: true
+                              type: string
+                              x-kubernetes-validations:
+                              - message: volumeCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s
+                                rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                            underLoad:
+                              description: |-
+                                Also checks at that interval while commands arrive, unless the class has keys. Commands wait during each
+                                check. Default: false.
+                              nullable: true
+                              type: boolean
+                          type: object
                       required:
                       - port
                       type: object
+                      x-kubernetes-validations:
+                      - message: volumeCheck cannot be combined with the stateCheck of a route, because a class has one state check. Remove one of them.
+                        rule: '!has(self.volumeCheck) || !has(self.stateCheck) || self.stateCheck.path == ''volume'''
                     apply:
                       description: |-
                         Delivers each command as a POST to a dedicated application endpoint. Set exactly one of `replicate`
@@ -711,6 +736,12 @@ spec:
                             Whether a POST with a form body is ordered if its path matches any rule, whatever that rule's methods.
                             Many frameworks let a `_method` field turn such a request into a PUT or DELETE. Set this to false if the
                             application does not. Default: true.
+                          nullable: true
+                          type: boolean
+                        readYourWrites:
+                          description: |-
+                            Makes a client's reads wait for its own last write, with a token in a cookie and a header. Default: false. See
+                            docs/reference/http-api.md#reading-your-own-writes.
                           nullable: true
                           type: boolean
                         reads:
@@ -2973,6 +3004,35 @@ spec:
                 - unknown
                 nullable: true
                 type: string
+              generators:
+                description: |-
+                  The generator of each class that has a hook in the log's latest settings. See
+                  docs/how-to/upgrade.md#generators.
+                items:
+                  description: The generator of a class.
+                  properties:
+                    class:
+                      description: Name of the class.
+                      type: string
+                    generator:
+                      description: The generator that new commands get.
+                      format: int32
+                      type: integer
+                  required:
+                  - class
+                  - generator
+                  type: object
+                type: array
+              generatorsPending:
+                description: |-
+                  Whether the log was started before the sidecars of `sidecar.image` reported their protocol level. Once they
+                  do, each class that names no generator gets the newest one that they support.
+                type: boolean
+              haltedAt:
+                description: Lowest position of a poison command at which an agent has halted.
+                format: int64
+                nullable: true
+                type: integer
               head:
                 description: Next position in the log, as last reported by the agents.
                 format: int64
@@ -3039,6 +3099,23 @@ spec:
                     description: Position in the log.
                     format: int64
                     type: integer
+                type: object
+              refusedSkip:
+                description: |-
+                  Present while the operator refuses the position in the annotation `decree.dev/skip`. The condition
+                  `SkipRefused` has the explanation.
+                nullable: true
+                properties:
+                  notBlocked:
+                    description: Whether the cause is that no agent has reported being blocked there. The skip proceeds once one does.
+                    type: boolean
+                  position:
+                    description: Position of the command.
+                    format: int64
+                    type: integer
+                required:
+                - notBlocked
+                - position
                 type: object
               rollouts:
                 description: |-
@@ -3546,6 +3623,24 @@ spec:
                 description: Name of the leader's pod.
                 nullable: true
                 type: string
+              lossStart:
+                description: When the loss in `genesis.lost` starts, if that is known.
+                nullable: true
+                properties:
+                  approximate:
+                    description: Whether the time is an estimate. Later writes may then have survived.
+                    type: boolean
+                  incarnation:
+                    description: Incarnation (epoch ID) that began with this loss.
+                    type: string
+                  time:
+                    description: Writes that were acknowledged after this time were lost. In RFC 3339 format.
+                    type: string
+                required:
+                - approximate
+                - incarnation
+                - time
+                type: object
               members:
                 default: []
                 description: The group's voters and learners.
@@ -3595,6 +3690,20 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              recoveryOffer:
+                description: Present while the group can recover if you accept a loss.
+                nullable: true
+                properties:
+                  condition:
+                    description: Type of the condition that describes the loss.
+                    type: string
+                  incarnation:
+                    description: Incarnation (epoch ID) to name in the annotation `decree.dev/recover`.
+                    type: string
+                required:
+                - condition
+                - incarnation
+                type: object
               term:
                 description: The leader's Raft term.
                 format: int64

@@ -86,7 +86,7 @@ impl Agent {
             || self.apply.as_ref().is_some_and(|apply| apply.isolate)
     }
 
-    /// Whether `app.stateCheck` compares the files of `snapshot.volume`.
+    /// Whether `app.stateCheck` compares the files of `snapshot.volume`. This struct does not have `app.volumeCheck`.
     #[must_use]
     pub fn compares_files(&self) -> bool {
         self.app.state_check.as_ref().is_some_and(|check| check.path == decree_wire::file_state::VOLUME)
@@ -180,11 +180,11 @@ pub struct App {
     #[serde(default)]
     pub on_poison: OnPoison,
     /// Compares the application's whole state across agents, also while they are idle, to detect lost state and
-    /// writes that bypass the log. The state is the response to a GET, or the files of `snapshot.volume`.
+    /// writes that bypass the log. The state is the response to a GET. To compare files, use `volumeCheck`.
     /// Default: no check. See docs/how-to/find-divergence.md#compare-the-state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_check: Option<StateCheck>,
-    /// Up to 32 JSON pointers to fields of the state that `stateCheck` leaves out, such as `/runs/*/duration`. A segment
+    /// Up to 32 JSON pointers to fields of the state that a state check leaves out, such as `/runs/*/duration`. A segment
     /// `*` matches every member or element. For a volume, a pointer is a path, and then a SQLite table and a column, as
     /// in `/logs/*.txt` or `/shop.db/users/last_seen`. Changes are recorded in the log and apply from that position.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -266,13 +266,12 @@ pub enum OnDivergence {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StateCheck {
     /// Path to request, for example `/v1/data`. The response must have status 200, and a body that depends only on the
-    /// applied commands. The word `volume` compares the files of `snapshot.volume` instead: SQLite databases by schema and
-    /// rows, and other files by content.
+    /// applied commands. The word `volume` is an older spelling of `volumeCheck`, in which `every: 1s` also means
+    /// `underLoad`. If you set both, they must agree.
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self.startsWith('/') || self == 'volume'").message("stateCheck.path must begin with /, or be the word volume"))]
     pub path: String,
-    /// Interval between checks. Commands wait while a check runs. A volume is checked at snapshots and while the agent
-    /// is idle, and under load only if this is 1s. Range: 1s to 24h. Default: 10s.
+    /// Interval between checks. Commands wait while a check runs. Range: 1s to 24h. Default: 10s.
     #[serde(default = "default_state_check_interval")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")

@@ -17,6 +17,12 @@ use crate::shown::truncate;
 /// The value of `app.stateCheck.path` that selects the files of `snapshot.volume`.
 pub const VOLUME: &str = "volume";
 
+/// Whether files are checked under load if only their interval is configured.
+#[must_use]
+pub fn implies_under_load(every_ms: u64) -> bool {
+    every_ms == 1000
+}
+
 /// Further parts are covered only by the hash of all files, so that a heartbeat stays small.
 const MAX_BYTES: usize = 4096;
 const MAX_DESCRIBED_PARTS: usize = 3;

@@ -45,7 +45,7 @@ use std::str::FromStr;
 /// The first version of the rules by which hooks turn log time and entropy into values.
 pub const GENERATOR: u32 = 1;
 /// The protocol level that adds generator 2, in which each task and thread job has its own random values.
-const GENERATOR_2_LEVEL: u32 = 11;
+pub const GENERATOR_2_LEVEL: u32 = 11;
 /// The generator whose values depend on neither a process's one-time work nor its speed.
 pub const GENERATOR_4: u32 = 4;
 /// The protocol level that adds [`GENERATOR_4`].

@@ -48,5 +48,5 @@ mod upstreams;
 mod validation;
 mod version;
 mod volumes;
-mod web;
+pub(crate) mod web;
 mod webhook_rotation;

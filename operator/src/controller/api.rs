@@ -7,11 +7,12 @@ use decree_crds::labels;
 use decree_wire::position::EngineName;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::NamespaceResourceScope;
+use kube::core::object::HasStatus;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::context::Context;
 
@@ -81,11 +82,30 @@ pub(crate) fn cached<K: Object>(
     is_current(version(object.as_ref())).then(|| object.as_ref().clone())
 }
 
-/// Writes an object's status with server-side apply. Returns the object, or `None` if it is gone.
-pub(crate) async fn apply_status<K: Object>(
+/// Writes an object's status, including its additions, with server-side apply. Returns the object, or `None` if it is
+/// gone.
+pub(crate) async fn apply_status<K>(object: &K, context: &Context) -> Result<Option<K>, Error>
+where
+    K: Object + Serialize + HasStatus<Status: Serialize>,
+{
+    let namespace = object.namespace().unwrap_or_default();
+    let name = object.name_any();
+    match patch_status(&namespace, &name, json!(object)["status"].take(), context).await {
+        // The CRD may predate the additions. The conditions must be reported all the same.
+        Err(Error::Api(kube::Error::Api(refusal)))
+            if refusal.message.contains("field not declared in schema") =>
+        {
+            tracing::warn!(%namespace, %name, error = %refusal.message, "the CRDs are outdated; upgrade them");
+            patch_status(&namespace, &name, json!(object.status()), context).await
+        }
+        result => result,
+    }
+}
+
+async fn patch_status<K: Object>(
     namespace: &str,
     name: &str,
-    status: &impl Serialize,
+    status: Value,
     context: &Context,
 ) -> Result<Option<K>, Error> {
     let object = json!({

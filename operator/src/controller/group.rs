@@ -22,6 +22,7 @@ pub mod validate;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use decree_crds::group::additions::RecoveryOfferStatus;
 use decree_crds::group::status::ConsensusGroupStatus;
 use decree_crds::{ConsensusGroup, labels};
 use decree_wire::position::EngineName;
@@ -156,6 +157,19 @@ impl Outcome {
         [self.plan.alerts.as_slice(), &self.applied.alerts].concat()
     }
 
+    /// The loss that an administrator can accept, if any.
+    fn recovery_offer(&self) -> Option<RecoveryOfferStatus> {
+        let mut stalled = self.plan.problems.iter().filter(|problem| problem.cure == Resolution::Person);
+        let condition = match stalled.find(|problem| problem.reason == "QuorumLost") {
+            Some(problem) => problem.reason,
+            None => self.applied.alerts.iter().find(|alert| alert.reason == "PublishedUnread")?.reason,
+        };
+        let mut offer = RecoveryOfferStatus::default();
+        offer.incarnation.clone_from(&self.valid.as_ref()?.facts.genesis.as_ref()?.incarnation.0);
+        offer.condition = condition.into();
+        Some(offer)
+    }
+
     /// The pending work, if any.
     fn waiting(&self) -> Option<&'static str> {
         let step = self.plan.step.as_ref().map(|_| "A membership change is in progress.");
@@ -242,8 +256,11 @@ async fn write(
     let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
     let problems = outcome.problems();
     let mut alerts = outcome.alerts();
-    loss::keep_start_time(&mut alerts, loss_message(previous));
+    let mut additions = fetched.object.status_additions();
+    additions.recovery_offer = outcome.recovery_offer();
     if let Some(valid) = &outcome.valid {
+        additions.loss_start =
+            loss::keep_start(&valid.facts, additions.loss_start.take(), loss_message(previous), &mut alerts);
         let agents = context.heartbeats.peek(&engine_of(name, valid), Instant::now());
         // Without pods, no heartbeat could ever clear the previous warnings.
         let existing = if valid.facts.pods.is_empty() { &empty } else { previous };
@@ -263,8 +280,9 @@ async fn write(
         now: Timestamp::now(),
     });
     let mut pending = events::action_events(&fetched.object, &outcome.applied.told);
-    if *previous != status && !is_transient(outcome, previous, &status) {
-        let written = apply::status(name, &status, context).await;
+    let is_changed = *previous != status || fetched.object.status_additions() != additions;
+    if is_changed && !is_transient(outcome, previous, &status) {
+        let written = apply::status_with_additions(name, &status, &additions, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
         if progress_due {
             context.group_cache().record_progress_write(name, Instant::now());

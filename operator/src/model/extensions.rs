@@ -1,8 +1,6 @@
 //! Renders the [`Extensions`] of the sidecar configuration, and keeps the snapshots reachable when the spec removes or
 //! moves them. No I/O.
 
-use std::time::Duration;
-
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::{Agent, App};
 use decree_crds::engine::subscriptions::{ContentMode, Subscription};
@@ -13,6 +11,7 @@ use decree_wire::document::extensions::{Extensions, Import, StreamLimits};
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
+use decree_wire::file_state::implies_under_load;
 use decree_wire::position::Position;
 use decree_wire::resync::Resync;
 use decree_wire::rollout::{Rollout, StateSharing};
@@ -21,8 +20,9 @@ use decree_wire::subscription::Webhook;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
+pub(crate) use crate::model::duration::milliseconds;
 use crate::model::feature_files::{self, Server};
-use crate::model::{local_api, rules, subscriptions};
+use crate::model::{local_api, rules, spellings, subscriptions};
 
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
@@ -43,7 +43,13 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions.upstream_egress = upstreams.filter(|(_, egress)| *egress != Egress::default()).collect();
     extensions.webhooks =
         object.spec.subscriptions.iter().filter_map(|subscription| webhook(object, subscription)).collect();
-    extensions.file_checks = object.spec.agents.iter().filter_map(file_check).collect();
+    for agent in &object.spec.agents {
+        let Some(check) = spellings::file_check(object, agent).value() else { continue };
+        extensions.file_checks.insert(agent.class.clone(), check.every_ms);
+        if check.under_load != implies_under_load(check.every_ms) {
+            extensions.file_checks_under_load.insert(agent.class.clone(), check.under_load);
+        }
+    }
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
     extensions.state_sharing = sharing.map(|agent| state_sharing(agent, None)).collect();
@@ -64,15 +70,10 @@ pub fn render(object: &DecisionEngine) -> Extensions {
 }
 
 fn proxy(object: &DecisionEngine, agent: &Agent) -> ProxyExtensions {
-    let annotation = object.metadata.annotations.as_ref().and_then(|all| all.get(labels::READ_YOUR_WRITES));
     let mut proxy = rules::class_extensions(agent);
-    proxy.read_your_writes = agent.replicate.is_some() && annotation.is_some_and(|value| value == "true");
+    proxy.read_your_writes =
+        agent.replicate.is_some() && spellings::read_your_writes(object, agent).value() == Some(true);
     proxy
-}
-
-fn file_check(agent: &Agent) -> Option<(String, u64)> {
-    let every = agent.app.state_check.as_ref()?.every;
-    agent.compares_files().then(|| (agent.class.clone(), milliseconds(every)))
 }
 
 /// The class's name and its configuration without a wanted revision, if it uses handovers.
@@ -145,14 +146,6 @@ pub(crate) fn import(spec: &DecisionEngineSpec) -> Option<Import> {
         tls: object.tls.as_ref().map(|tls| Server::Import.tls_files(tls)),
     });
     Some(import)
-}
-
-/// A negative duration becomes 0, which validation rejects.
-pub(crate) fn milliseconds(duration: kube::core::Duration) -> u64 {
-    match duration.is_negative() {
-        true => 0,
-        false => u64::try_from(Duration::from(duration).as_millis()).unwrap_or(u64::MAX),
-    }
 }
 
 pub(crate) fn stream_limits(app: &App) -> StreamLimits {

@@ -1,6 +1,7 @@
 //! The generator of a class whose spec names none, and how the status reports it. No I/O.
 //!
-//! The status has no field for it. A condition names each such class that lacks the newest generator.
+//! `status.generators` has it. Operators up to 0.5.0 read and write only a condition, which names each such class
+//! that lacks the newest generator.
 
 use decree_crds::DecisionEngine;
 use decree_wire::hook::{GENERATOR_5, GENERATOR_5_LEVEL, newest_generator};
@@ -22,6 +23,9 @@ pub fn in_status(engine: &DecisionEngine, class: &str) -> Option<u32> {
     let of_group = status.log.as_ref().and_then(|log| log.settings.as_ref());
     let level =
         of_group.or(of_topic)?.level.and_then(|level| u32::try_from(level).ok()).unwrap_or(BASE_LEVEL);
+    if let Some(found) = engine.status_additions().generators.iter().find(|found| found.class == class) {
+        return Some(found.generator.unsigned_abs());
+    }
     let condition = status.conditions.iter().find(|condition| condition.type_ == CONDITION);
     let reported = condition.and_then(|condition| parse(&condition.message, class));
     // An operator that predates the condition has only lower levels, and gives such a class its level's default.

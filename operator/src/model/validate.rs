@@ -115,6 +115,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         trim_log: spec.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log),
         max_lag: snapshots::max_lag(spec, &mut errors),
     };
+    super::spellings::check(object, &mut errors);
     snapshots::check(spec, &mut errors);
     import::check(spec, &mut errors);
     pod::check(spec, &mut errors);

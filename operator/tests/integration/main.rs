@@ -9,4 +9,5 @@ mod markdown;
 mod reference;
 mod released_paths;
 mod selection;
+mod spellings;
 mod webhook;

@@ -36,6 +36,10 @@ pub struct Extensions {
     /// The classes that [compare their volume's files](crate::file_state), each with the interval in milliseconds.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub file_checks: BTreeMap<String, u64>,
+    /// Whether such a class also compares them under load. Otherwise [its interval](crate::file_state::implies_under_load)
+    /// decides.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_checks_under_load: BTreeMap<String, bool>,
     /// The classes whose rollout strategy is `Handover`, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<String, Rollout>,

@@ -96,7 +96,14 @@ fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
         namespace.wait("the consequence of recovery", TIMEOUT, || {
             ensure_prompts(namespace, &cli, "recover", "consensusgroup", "empty log").map(Some)
         })?;
+        let offer = || {
+            namespace
+                .get_json("consensusgroup", ENGINE)
+                .map(|mut group| group["status"]["recoveryOffer"].take())
+        };
+        ensure!(offer()?["condition"] == "QuorumLost");
         let recovered = cli.json(&["recover", ENGINE, "--yes"])?.remove(0);
+        ensure!(offer()?.is_null());
         ensure!(recovered["message"].to_string().contains("The entire log was lost"), "{recovered}");
         cli.wait_healthy(TIMEOUT)?;
         increment(&service, "after")

@@ -124,6 +124,7 @@ fn wait_all_resumed(namespace: &Namespace, later: usize) -> Result<Vec<Agent>> {
     }
     namespace.wait("AgentHalted to clear", TIMEOUT, || {
         let engine = namespace.get_json("decisionengine", ENGINE)?;
+        ensure!(engine["status"]["haltedAt"].is_null(), "{}", engine["status"]);
         if status_of(&engine, "AgentHalted").is_none() { Ok(Some(())) } else { bail!("{}", engine["status"]) }
     })?;
     Ok(agents)
@@ -260,7 +261,12 @@ fn wait_all_halted(namespace: &Namespace) -> Result<String> {
         let halted = conditions.find(|condition| condition["type"] == "AgentHalted");
         match halted {
             Some(condition) if status["agents"]["halted"] == AGENTS && condition["status"] == "True" => {
-                Ok(Some(condition["message"].as_str().unwrap_or_default().to_owned()))
+                let message = condition["message"].as_str().unwrap_or_default();
+                ensure!(
+                    message.contains(&format!("command at position {} ", status["haltedAt"])),
+                    "{status}"
+                );
+                Ok(Some(message.to_owned()))
             }
             _ => bail!("{status}"),
         }

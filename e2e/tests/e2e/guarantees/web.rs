@@ -1,5 +1,7 @@
 //! A web application without a route for its state: a changed row is reported, and a replaced worker is rebuilt.
 
+mod own_image;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -14,15 +16,15 @@ use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/find-divergence.md");
 const APPLICATION: &str = include_str!("../../../../operator/cli/tests/cli/bookings.py");
-const ENGINE: &str = "bookings";
-const PORT: u16 = 8000;
+pub(crate) const ENGINE: &str = "bookings";
+pub(crate) const PORT: u16 = 8000;
 const TIMEOUT: Duration = Duration::from_secs(240);
 
 #[test]
 #[ignore = "needs a cluster and Python: cargo verify"]
 fn a_row_that_is_changed_in_one_pod_is_reported_and_enters_no_snapshot_and_no_revision() -> Result<()> {
     TestCluster::of_test()?.in_namespace("changed-row", |namespace| {
-        let mut engine = guides::example(guides::after(GUIDE, "Compare files")?)?;
+        let mut engine = engine()?;
         engine["spec"]["agents"][0]["rollout"] = json!({"strategy": "Handover"});
         namespace.apply_on(engine, Backend::Raft)?;
         let mut deployment = manifests::with_state_volume(deployment(namespace)?, &["/state/app.db"]);
@@ -67,12 +69,12 @@ fn a_row_that_is_changed_in_one_pod_is_reported_and_enters_no_snapshot_and_no_re
 #[ignore = "needs a cluster and Python: cargo verify"]
 fn a_replaced_worker_is_rebuilt_before_it_serves() -> Result<()> {
     TestCluster::of_test()?.in_namespace("new-worker", |namespace| {
-        let mut engine = guides::example(guides::after(GUIDE, "Compare files")?)?;
+        let mut engine = engine()?;
         engine["spec"]["agents"][0].as_object_mut().context("find the class")?.remove("snapshot");
         engine["spec"]["agents"][0]["app"]
             .as_object_mut()
             .context("find the application")?
-            .remove("stateCheck");
+            .remove("volumeCheck");
         namespace.apply_on(engine, Backend::Raft)?;
         namespace.apply(&deployment(namespace)?.to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
@@ -92,8 +94,12 @@ fn a_replaced_worker_is_rebuilt_before_it_serves() -> Result<()> {
     })
 }
 
+pub(crate) fn engine() -> Result<Value> {
+    guides::example(guides::after(GUIDE, "Compare files")?)
+}
+
 /// Keeps the bookings in memory, unless a further argument names a database.
-fn deployment(namespace: &Namespace) -> Result<Value> {
+pub(crate) fn deployment(namespace: &Namespace) -> Result<Value> {
     let packages = tempfile::tempdir()?;
     let image = Image::of_python(&namespace.cluster().image(namespace.name()), packages.path())?;
     images::load(namespace.cluster(), &image)?;
@@ -116,7 +122,7 @@ fn book(namespace: &Namespace, path: &str, id: &str) -> Result<()> {
     namespace.service_client(ENGINE)?.send_acknowledged(&request, TIMEOUT).map(drop)
 }
 
-fn wait_bookings(namespace: &Namespace, agents: &[Agent], expected: &Value) -> Result<()> {
+pub(crate) fn wait_bookings(namespace: &Namespace, agents: &[Agent], expected: &Value) -> Result<()> {
     namespace.wait("the bookings", TIMEOUT, || {
         for agent in agents {
             let found = agent.read_after_barrier("/bookings")?;

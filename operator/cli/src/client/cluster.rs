@@ -175,9 +175,43 @@ pub(crate) fn incarnation(group: &ConsensusGroup) -> Option<&str> {
 
 /// The message in which the operator asks for approval. There is none while it can recover without loss.
 pub(crate) fn recovery_offer(group: &ConsensusGroup) -> Option<&str> {
+    if let Some(offer) = group.status_additions().recovery_offer {
+        // A new genesis is written before the rest of the status.
+        if incarnation(group)? != offer.incarnation {
+            return None;
+        }
+        return message(group_conditions(group), &offer.condition);
+    }
+    // Operators up to 0.5.0 do not write that field.
     let command = format!("{}={} --overwrite", labels::RECOVER, incarnation(group)?);
     let mut messages = ["QuorumLost", "PublishedUnread"]
         .into_iter()
         .filter_map(|type_| message(group_conditions(group), type_));
     messages.find(|message| message.contains(&command))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn is_offered(message: &str, field: &Value) -> bool {
+        let condition = json!({
+            "type": "QuorumLost", "status": "True", "reason": "QuorumLost", "message": message,
+            "lastTransitionTime": "2026-01-01T00:00:00Z",
+        });
+        let status =
+            json!({"genesis": {"incarnation": "two"}, "conditions": [condition], "recoveryOffer": field});
+        let group = serde_json::from_value(json!({"metadata": {}, "spec": {}, "status": status})).unwrap();
+        recovery_offer(&group) == Some(message)
+    }
+
+    #[test]
+    fn a_recovery_offer_is_read_from_its_field_or_else_from_the_message() {
+        assert!(is_offered("Reworded.", &json!({"incarnation": "two", "condition": "QuorumLost"})));
+        assert!(!is_offered("Reworded.", &json!({"incarnation": "one", "condition": "QuorumLost"})));
+        assert!(is_offered("decree.dev/recover=two --overwrite", &Value::Null));
+        assert!(!is_offered("Recovering automatically.", &Value::Null));
+    }
 }

@@ -15,6 +15,7 @@ use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::local_api;
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::spec::Engine;
+use decree_operator::model::spellings::compares_files;
 use decree_operator::model::validate::validate;
 use decree_wire::command::{Command, Request};
 use decree_wire::document::backtest::{Backtest, LiveCalls};
@@ -192,8 +193,8 @@ impl Configuration {
                     .iter()
                     .map(|upstream| (upstream.name.clone(), upstream.record))
                     .collect(),
-                has_state_check: class.app.state_check.is_some(),
-                compares_files: class.compares_files(),
+                has_state_check: class.app.state_check.is_some() || compares_files(&object, class),
+                compares_files: compares_files(&object, class),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
                 environment: variables

@@ -17,7 +17,7 @@ pub(crate) fn apply(rules: &[Rule], flags: &SpecFlags, spec: &mut Value) -> Resu
     overrides::compare_files_by_default(class);
     if flags.state_check.is_some() {
         // Commands wait during a check, so the local interval is too short.
-        if let Some(check) = class["app"]["stateCheck"].as_object_mut() {
+        if let Some(Value::Object(check)) = class.pointer_mut("/app/stateCheck") {
             check.remove("every");
         }
     }

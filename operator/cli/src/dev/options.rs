@@ -45,7 +45,7 @@ Examples:
 /// Many flags set a field of the engine. With `-f`, they add to the manifest's lists and replace its other
 /// values. `--replicate` and `--digest` cannot be combined with `-f`.
 ///
-/// In a new state directory, the annotation `decree.dev/read-your-writes` is on unless the manifest sets it.
+/// In a new state directory, `replicate.readYourWrites` is on unless the manifest sets it.
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = AFTER_HELP, group = clap::ArgGroup::new("source").args(["filename", "from"]).multiple(true))]
 #[command(verbatim_doc_comment)]
@@ -183,8 +183,8 @@ pub(crate) struct SpecFlags {
     /// Compare the copies' responses to a GET of this path, which should return the whole state. The word
     /// volume compares their files instead [default with snapshot.volume]
     ///
-    /// Sets `app.stateCheck`, with a check every second. The default does not apply to a state directory of
-    /// 0.4.0 or earlier.
+    /// Sets `app.stateCheck` or `app.volumeCheck`, with a check every second. The default does not apply to a
+    /// state directory of 0.4.0 or earlier.
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     pub(super) state_check: Option<String>,
     /// Leave this JSON field, file, table or column out of the state check: '/runs/*/duration', '/*.log' or

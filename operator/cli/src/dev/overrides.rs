@@ -15,6 +15,8 @@ pub(super) const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_CONCURRENCY: u32 = 64;
 /// The fields of `app.deterministic` that belong to one runtime.
 const RUNTIME_FIELDS: [&str; 3] = ["pythonPath", "nodeOptions", "javaToolOptions"];
+/// The fields of `app` that turn on a state check.
+const STATE_CHECK_FIELDS: [&str; 2] = ["stateCheck", "volumeCheck"];
 
 /// Whether any of these flags is given.
 pub(super) fn are_set(options: &SpecFlags) -> bool {
@@ -54,11 +56,18 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
         }
     }
     if let Some(path) = &options.state_check {
-        class["app"]["stateCheck"] = json!({"path": path, "every": format!("{STATE_CHECK_INTERVAL:?}")});
+        if let Some(app) = class["app"].as_object_mut() {
+            app.retain(|name, _| !STATE_CHECK_FIELDS.contains(&name.as_str()));
+        }
+        if path == VOLUME {
+            class["app"]["volumeCheck"] = json!({});
+        } else {
+            class["app"]["stateCheck"] = json!({"path": path, "every": format!("{STATE_CHECK_INTERVAL:?}")});
+        }
     }
     if !options.state_check_ignore.is_empty() {
         compare_files_by_default(class);
-        ensure!(class["app"].get("stateCheck").is_some(), "--state-check-ignore needs --state-check PATH");
+        ensure!(has_state_check(class), "--state-check-ignore needs --state-check PATH");
         extend(&mut class["app"]["stateCheckIgnore"], &options.state_check_ignore);
     }
     if let Some(limit) = options.concurrency {
@@ -106,11 +115,13 @@ pub(super) fn set_state_in_dir(spec: &mut Value, index: usize) {
 
 /// Gives a class with a snapshot volume a state check, unless it has one.
 pub(super) fn compare_files_by_default(class: &mut Value) {
-    if class.pointer("/snapshot/volume").is_some()
-        && class.pointer("/app/stateCheck").is_none_or(Value::is_null)
-    {
-        class["app"]["stateCheck"] = json!({"path": VOLUME});
+    if class.pointer("/snapshot/volume").is_some() && !has_state_check(class) {
+        class["app"]["volumeCheck"] = json!({});
     }
+}
+
+fn has_state_check(class: &Value) -> bool {
+    STATE_CHECK_FIELDS.iter().any(|field| !class["app"][field].is_null())
 }
 
 fn extend(list: &mut Value, items: &[impl Serialize]) {

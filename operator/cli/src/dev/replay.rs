@@ -80,7 +80,7 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
         }
     })?;
     let mut local = options.for_local_run(&export.summary);
-    let mut spec = LocalSpec::of(&local, Some(&export), |spec| isolation::isolate(spec, options))?;
+    let mut spec = LocalSpec::of(&local, Some(&export), |engine| isolation::isolate(engine, options))?;
 
     let stop = CancellationToken::new();
     let signaled = signaled()?;

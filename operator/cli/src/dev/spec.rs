@@ -1,12 +1,11 @@
 //! Turns the flags or the manifests into the spec of an engine with a local Raft group and the classes that run.
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison, StateCheck};
+use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
-use decree_crds::{ConsensusGroupSpec, DecisionEngine, DecisionEngineSpec, labels};
+use decree_crds::{ConsensusGroupSpec, DecisionEngine, labels};
 use decree_operator::model::credentials::{self, Data, Secrets};
 use decree_operator::model::feature_files;
-use decree_wire::file_state::VOLUME;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
@@ -43,7 +42,7 @@ impl LocalSpec {
     pub(super) fn of(
         options: &Options,
         export: Option<&Export>,
-        adjust: impl FnOnce(&mut DecisionEngineSpec),
+        adjust: impl FnOnce(&mut DecisionEngine),
     ) -> Result<Self> {
         let objects = if options.filename.is_empty() {
             vec![implied::engine(options, export)?]
@@ -109,7 +108,7 @@ impl LocalSpec {
         }
         notices.extend(manifest::warnings(&engine.spec).iter().map(|text| format!("warning: {text}")));
         localize(&mut engine, &mut notices);
-        adjust(&mut engine.spec);
+        adjust(&mut engine);
         for (class, agent) in classes.iter_mut().zip(&engine.spec.agents) {
             class.agents += u8::from(class.copies == 1 && agent.handover().is_some());
         }
@@ -123,26 +122,46 @@ impl LocalSpec {
     /// Compares the files of each class that asks for it, continuously. `by_default` includes every class that has a
     /// snapshot volume and no other state check.
     pub(super) fn compare_files(&mut self, by_default: bool) {
+        let mut additions = self.engine.spec_additions();
         for agent in &mut self.engine.spec.agents {
+            let added = &mut additions.agent_mut(&agent.class).app;
             let is_default = by_default && agent.has_volume() && agent.app.state_check.is_none();
-            if is_default || agent.compares_files() {
-                let every = overrides::STATE_CHECK_INTERVAL.into();
-                agent.app.state_check = Some(StateCheck { path: VOLUME.into(), every });
+            if is_default || agent.compares_files() || added.volume_check.is_some() {
+                agent.app.state_check = None;
+                let check = added.volume_check.get_or_insert_default();
+                check.every = Some(overrides::STATE_CHECK_INTERVAL.into());
+                check.under_load = Some(true);
             }
         }
+        self.engine.set_spec_additions(&additions);
     }
 
-    /// Gives clients their own writes, unless the manifest has the annotation.
+    /// Gives clients their own writes, unless the manifest decides that.
     pub(super) fn default_to_read_your_writes(&mut self) {
-        let annotations = self.engine.metadata.annotations.get_or_insert_default();
-        annotations.entry(labels::READ_YOUR_WRITES.into()).or_insert_with(|| "true".into());
+        if self
+            .engine
+            .metadata
+            .annotations
+            .as_ref()
+            .is_some_and(|all| all.contains_key(labels::READ_YOUR_WRITES))
+        {
+            return;
+        }
+        let mut additions = self.engine.spec_additions();
+        for agent in self.engine.spec.agents.iter().filter(|agent| agent.replicate.is_some()) {
+            additions.agent_mut(&agent.class).replicate.read_your_writes.get_or_insert(true);
+        }
+        self.engine.set_spec_additions(&additions);
     }
 
     /// Takes the names that an existing log has recorded. The only class of a run takes the name `class`.
     pub(super) fn rename(&mut self, namespace: &str, engine: &str, class: &str) {
         self.engine.metadata.namespace = Some(namespace.into());
         self.engine.metadata.name = Some(engine.into());
+        let mut additions = self.engine.spec_additions();
         if let ([local], [agent]) = (self.classes.as_mut_slice(), self.engine.spec.agents.as_mut_slice()) {
+            additions.agents.retain(|added| added.class == agent.class);
+            additions.agent_mut(&agent.class).class = class.into();
             local.name = class.into();
             agent.class = class.into();
             for subscription in &mut self.engine.spec.subscriptions {
@@ -152,6 +171,7 @@ impl LocalSpec {
                 }
             }
         }
+        self.engine.set_spec_additions(&additions);
     }
 
     /// The files that the sidecar configuration references, made from Secrets.

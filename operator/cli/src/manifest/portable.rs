@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
 
 /// Reduces `spec` to what a local run needs. The result has no backend, and names no Secret, host or Service.
+///
+/// It has none of the spec's additions, so earlier releases can read it. A local run has its own defaults for those.
 pub(crate) fn spec(spec: &DecisionEngineSpec) -> Value {
     let mut agents = spec.agents.clone();
     for agent in &mut agents {

@@ -47,7 +47,7 @@ pub(crate) fn check(
     installation: &Installation,
 ) -> Vec<Finding> {
     let scope = Scope::new(engine, objects, installation);
-    let mut findings = spec::check(&engine.spec);
+    let mut findings = spec::check(engine);
     findings.extend(engine.spec.agents.iter().filter_map(|agent| spec::generator(engine, agent)));
     findings.extend(pods::check(&engine.spec, &scope.classes, &scope.objects));
     for class in &scope.classes {

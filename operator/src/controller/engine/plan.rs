@@ -3,7 +3,7 @@
 pub mod acls;
 pub(super) mod action;
 pub(super) mod events;
-mod generator;
+pub(super) mod generator;
 pub mod group;
 pub(super) mod import;
 pub(super) mod level;
@@ -20,6 +20,8 @@ mod snapshots;
 pub(crate) mod trim;
 pub mod version;
 
+use decree_crds::engine::additions::StatusAdditions;
+
 pub use self::action::{Action, Plan};
 use self::rollout::RolloutPlan;
 use super::log_backend::{self, LogPlan};
@@ -34,17 +36,23 @@ use crate::remediation::detector::heartbeats::HeartbeatSettings;
 /// Plans one round for an engine whose workloads are unknown.
 #[must_use]
 pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
-    plan_with_rollouts(engine, fetched, &rollout::plan(engine, fetched, &Workloads::default()))
+    let rollouts = rollout::plan(engine, fetched, &Workloads::default());
+    plan_with_rollouts(engine, fetched, &rollouts, &mut fetched.object.status_additions())
 }
 
-/// Plans one round for an engine.
-pub(super) fn plan_with_rollouts(engine: &Engine, fetched: &Fetched, rollouts: &RolloutPlan) -> Plan {
+/// Plans one round for an engine, and updates the `additions` to its status.
+pub(super) fn plan_with_rollouts(
+    engine: &Engine,
+    fetched: &Fetched,
+    rollouts: &RolloutPlan,
+    additions: &mut StatusAdditions,
+) -> Plan {
     let mut plan = Plan::default();
     plan.alerts.extend(generator::stored_alert(&fetched.object));
     let locations = snapshots::locations(engine, fetched, &mut plan.alerts);
     let engine = &*locations.engine;
     let backend = log_backend::of(engine);
-    let log = backend.plan(fetched, &mut plan);
+    let log = backend.plan(fetched, &mut plan, additions);
     // The Secret depends on the log, but is written first so that an unavailable backend does not delay it.
     let log_actions = std::mem::take(&mut plan.actions);
     plan.follow = heartbeat_settings(engine, &log);

@@ -4,6 +4,7 @@
 //! An engine is `Ready` without agents, because GitOps tools wait for the engine before they deploy the application.
 
 mod agents;
+pub(super) mod halts;
 pub(super) mod rollouts;
 mod snapshots;
 pub(super) mod subscriptions;

@@ -37,8 +37,8 @@ pub(super) async fn finalizer(
     Ok(())
 }
 
-/// Writes the engine's status. Does nothing if the engine was recreated under the same name in the meantime,
-/// because the new one has a different log.
+/// Writes the engine's status, with the status additions of `object`. Does nothing if the engine was recreated under
+/// the same name in the meantime, because the new one has a different log.
 ///
 /// # Errors
 /// Fails if the request fails or times out. Succeeds if the engine is gone.
@@ -52,9 +52,8 @@ pub async fn status(
     if current.is_some_and(|current| current.uid() != object.uid()) {
         return Ok(());
     }
-    if let Some(written) =
-        api::apply_status::<DecisionEngine>(&name.namespace, &name.name, status, context).await?
-    {
+    let updated = Box::new(DecisionEngine { status: Some(status.clone()), ..object.clone() });
+    if let Some(written) = api::apply_status(&*updated, context).await? {
         context.engine_cache().record_write(name, api::version(&written));
     }
     Ok(())

@@ -1,6 +1,8 @@
-//! Hashes the files in the application's volume, for `app.stateCheck`.
+//! Hashes the files in the application's volume, for `app.volumeCheck`.
 
 use std::path::PathBuf;
+
+use tokio::sync::watch;
 
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::blocking;
@@ -11,13 +13,18 @@ use crate::snapshot::files::{self, FileState, stamp};
 pub(crate) struct FileChecker {
     root: PathBuf,
     snapshots: Snapshots,
+    under_load: watch::Receiver<bool>,
     /// The last result, and the fingerprint of the files that had it.
     last: Option<(u64, FileState)>,
 }
 
 impl FileChecker {
-    pub(crate) fn new(root: PathBuf, snapshots: Snapshots) -> Self {
-        Self { root, snapshots, last: None }
+    pub(crate) fn new(root: PathBuf, snapshots: Snapshots, under_load: watch::Receiver<bool>) -> Self {
+        Self { root, snapshots, under_load, last: None }
+    }
+
+    pub(super) fn runs_under_load(&self) -> bool {
+        *self.under_load.borrow()
     }
 
     /// Makes the next check read the files. A write through a memory map may not change their fingerprint.

@@ -46,6 +46,11 @@ impl StateChecker {
         self.read_config(|check| check.path == VOLUME) == Some(true)
     }
 
+    /// Whether checks interrupt commands. Those of a route always do.
+    pub(super) fn runs_under_load(&self) -> bool {
+        !self.compares_files() || self.files.as_ref().is_some_and(FileChecker::runs_under_load)
+    }
+
     /// A pod that was created before its class had a volume has no files to check.
     fn read_config<T>(&self, read: impl FnOnce(&StateCheck) -> T) -> Option<T> {
         self.config.borrow().as_ref().filter(|check| check.path != VOLUME || self.files.is_some()).map(read)
@@ -114,6 +119,7 @@ impl Write for StateHasher<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::ports::state_endpoints::StateTransfer;
 
     fn hash(state: &str, field_order: bool) -> String {
         hash_without(state, &Ignored { field_order, pointers: vec![] }).unwrap()
@@ -144,6 +150,32 @@ mod tests {
             let found = hash_without(r#"[{"b":2,"ms":7,"a":1}]"#, &ignored);
             assert_eq!(found, Ok(hash(r#"[{"b":2,"a":1}]"#, field_order)));
             assert!(hash_without(&" ".repeat(MAX_SORTED_BYTES + 1), &ignored).is_err());
+        }
+    }
+
+    #[derive(Debug)]
+    struct NoEndpoints;
+
+    #[async_trait::async_trait]
+    impl StateEndpoints for NoEndpoints {
+        async fn open_transfer(&self) -> Result<Box<dyn StateTransfer>, String> {
+            Err("no endpoints".into())
+        }
+
+        fn timeout(&self) -> std::time::Duration {
+            std::time::Duration::ZERO
+        }
+    }
+
+    #[test]
+    fn only_their_own_setting_decides_whether_files_are_checked_under_load() {
+        for (path, every_ms, setting, expected) in
+            [(VOLUME, 1000, false, false), (VOLUME, 5000, true, true), ("/state", 5000, false, true)]
+        {
+            let (_, config) = watch::channel(Some(StateCheck { path: path.into(), every_ms }));
+            let files = FileChecker::new("volume".into(), Default::default(), watch::channel(setting).1);
+            let checker = StateChecker::new(Arc::new(NoEndpoints), config).with_files(Some(files));
+            assert_eq!(checker.runs_under_load(), expected, "{path} every {every_ms} ms");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use decree_wire::document::extensions::StreamLimits;
 use decree_wire::document::{Class, StateCheck};
-use decree_wire::file_state::VOLUME;
+use decree_wire::file_state::{VOLUME, implies_under_load};
 use decree_wire::position::Position;
 use tokio::sync::watch;
 
@@ -24,6 +24,7 @@ use crate::replica::{FileChecker, Options, StateChecker, Streams, Wiring};
 #[derive(Debug, Default)]
 pub(super) struct LiveChecks {
     state_check: watch::Sender<Option<StateCheck>>,
+    files_under_load: watch::Sender<bool>,
     stream_limits: watch::Sender<StreamLimits>,
     accepted: watch::Sender<Option<Position>>,
 }
@@ -35,6 +36,9 @@ impl LiveChecks {
             .file_checks
             .get(&class.name)
             .map(|&every_ms| StateCheck { path: VOLUME.into(), every_ms });
+        let implied = of_files.as_ref().is_some_and(|check| implies_under_load(check.every_ms));
+        self.files_under_load
+            .send_replace(*extensions.file_checks_under_load.get(&class.name).unwrap_or(&implied));
         self.state_check.send_replace(of_files.or_else(|| class.state_check.clone()));
         self.stream_limits.send_replace(extensions.streams.get(&class.name).copied().unwrap_or_default());
         self.accepted.send_replace(extensions.accept_replay);
@@ -57,7 +61,10 @@ pub(super) fn wire(
     let streams =
         Arc::new(Streams::new(log.clone(), pod.name.clone(), class.name.clone(), limits, calls.clone()));
     app.limit_streams(streams.clone());
-    let files = locations.volume.clone().map(|root| FileChecker::new(root, features.snapshots.clone()));
+    let files = locations
+        .volume
+        .clone()
+        .map(|root| FileChecker::new(root, features.snapshots.clone(), checks.files_under_load.subscribe()));
     let mut wiring = Wiring {
         options: Options {
             agent: pod.name.clone(),

@@ -89,6 +89,8 @@ pub(crate) struct Replica {
     /// The stores in the volume that the state check leaves out.
     pub(crate) uncompared_files: Vec<String>,
     pub(crate) refused: Option<Refused>,
+    poisoned: Option<u64>,
+    withheld: Option<u64>,
     pub(crate) calls_for: Option<String>,
     counts: Counts,
 }
@@ -187,9 +189,14 @@ impl Status {
         if let Some(refused) = self.replica.as_ref()?.refused {
             return Some(refused.position.0);
         }
-        let trouble = self.halted()?.trouble.as_ref()?;
-        let is_skippable = [reason::POISONED, reason::WITHHELD].contains(&trouble.reason.as_str());
-        if is_skippable { named_command(&trouble.message) } else { None }
+        let replica = self.halted()?;
+        let trouble = replica.trouble.as_ref()?;
+        let position = match trouble.reason.as_str() {
+            reason::POISONED => replica.poisoned,
+            reason::WITHHELD => replica.withheld,
+            _ => return None,
+        };
+        position.or_else(|| named_command(&trouble.message))
     }
 }
 
@@ -198,8 +205,7 @@ fn known_rollout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<RolloutRep
     Ok(serde_json::from_value(serde_json::Value::deserialize(from)?).ok())
 }
 
-/// The position of the command that a message names. No status field has it: a halted replica may be at any earlier
-/// position, because it is rebuilt after each crash.
+/// The position of the command that a message names, for a status that has no field for it.
 pub(crate) fn named_command(message: &str) -> Option<u64> {
     message.split_once("command at position ")?.1.split([' ', ':', '.']).next()?.parse().ok()
 }
@@ -225,5 +231,16 @@ mod tests {
     #[test]
     fn an_unknown_role_does_not_hide_the_status() {
         assert_eq!(status("Later", true, 9).position(), Some(9));
+    }
+
+    #[test]
+    fn the_blocking_position_is_read_from_its_field_or_else_from_the_message() {
+        for (reason, field) in [("Poisoned", "poisoned"), ("Withheld", "withheld")] {
+            for (value, expected) in [(Some(7), 7), (None, 9)] {
+                let trouble = json!({"reason": reason, "message": "The command at position 9 failed."});
+                let status = json!({"replica": {"state": "Halted", "trouble": trouble, field: value}});
+                assert_eq!(serde_json::from_value::<Status>(status).unwrap().blocked_at(), Some(expected));
+            }
+        }
     }
 }

@@ -102,7 +102,11 @@ async fn is_premature(
     refusal: &str,
     position: u64,
 ) -> Result<bool> {
-    if !refusal.contains("no agent is blocked") {
+    let is_not_blocked = match engine.status_additions().refused_skip {
+        Some(refused) => refused.not_blocked,
+        None => refusal.contains("no agent is blocked"),
+    };
+    if !is_not_blocked {
         return Ok(false);
     }
     let agents = agents::list(cluster, engine).await?;
@@ -122,7 +126,10 @@ async fn poison_command(
         || agents.iter().filter_map(|agent| Some((agent.name.as_str(), agent.status.as_ref().ok()?)));
     let blocked = statuses().filter_map(|(_, status)| status.blocked_at()).min();
     // Only the operator knows about a command that crashes successive pods.
-    let reported = message(engine_conditions(engine), "AgentHalted").and_then(named_command);
+    let reported = match engine.status_additions().halted_at {
+        Some(position) => u64::try_from(position).ok(),
+        None => message(engine_conditions(engine), "AgentHalted").and_then(named_command),
+    };
     let halted_at =
         blocked.or(reported).context("no agent has halted at a command, so there is nothing to skip")?;
     let from = named.unwrap_or(halted_at);

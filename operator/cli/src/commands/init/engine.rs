@@ -68,7 +68,9 @@ pub(super) fn build(
         }
         let writer = writers::authorize(input, options, &mut engine.value, notes)?;
         related.extend(writer.map(|name| object("v1", "ServiceAccount", &name)));
-        set_default(&mut engine.value["metadata"]["annotations"][READ_YOUR_WRITES], json!("true"));
+        if engine.value["metadata"]["annotations"][READ_YOUR_WRITES].is_null() {
+            set_default(&mut engine.value["spec"]["agents"][0]["replicate"]["readYourWrites"], json!(true));
+        }
     }
     related.retain(|new| input.others.iter().all(|old| (old.kind(), old.name()) != (new.kind(), new.name())));
     drop_nulls(&mut engine.value["spec"]);

@@ -23,8 +23,7 @@ use crate::util::object_name;
 /// - If the application has only one writable PersistentVolumeClaim, each pod gets a claim of its own. That
 ///   volume becomes `snapshot.volume`, and its files are compared. The old claim is kept. A missing `runAsUser`
 ///   becomes 65532. See docs/how-to/adopt.md#a-persistentvolumeclaim.
-/// - A DecisionEngine with `replicate` gets `decree.dev/read-your-writes: "true"`, unless it has that
-///   annotation.
+/// - A DecisionEngine with `replicate` gets `readYourWrites: true`, unless it has that setting.
 /// - A PodDisruptionBudget allows one eviction at a time, unless it also selects other workloads.
 /// - An Argo Rollout with `workloadRef` is left out, and the StatefulSet gets its replicas.
 /// - Secrets are left out, as are Helm hooks that do not run at installation.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use decree_crds::DecisionEngineSpec;
+use decree_crds::engine::additions::SpecAdditions;
 use decree_crds::engine::snapshots::Snapshots;
+use decree_crds::{DecisionEngine, DecisionEngineSpec};
 
 use super::options::Options;
 
@@ -17,7 +18,9 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// The log's own settings still say which calls are recorded and how totals and schedules are delivered. Only the
 /// upstreams of `--upstream` remain. The sidecar has no address for any other, and fails its calls that have no record.
 /// It has no endpoint for any subscription either.
-pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
+pub(super) fn isolate(engine: &mut DecisionEngine, options: &Options) {
+    engine.set_spec_additions(&SpecAdditions::default());
+    let spec = &mut engine.spec;
     let DecisionEngineSpec {
         version,
         consensus_group,

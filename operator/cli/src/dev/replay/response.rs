@@ -82,7 +82,7 @@ pub(crate) async fn run(file: &Path, position: Position, flags: &ReplayOptions) 
     console::capture(options.verbose);
     let export = Export::open(file, &mut |_| {})?;
     let mut local = options.for_local_run(&export.summary);
-    let mut spec = LocalSpec::of(&local, Some(&export), |spec| isolate(spec, &options))?;
+    let mut spec = LocalSpec::of(&local, Some(&export), |engine| isolate(engine, &options))?;
     let stop = CancellationToken::new();
     let signaled = signaled()?;
     let mut ports = Ports::default();

@@ -4,12 +4,14 @@ use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
 use decree_crds::engine::deterministic::Runtime;
 use decree_crds::{DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::generator::in_status;
+use decree_operator::model::spellings::compares_files;
 use decree_wire::hook::GENERATOR_5;
 
 use crate::render::finding::Finding;
 
-pub(super) fn check(spec: &DecisionEngineSpec) -> Vec<Finding> {
-    let classes = spec.agents.iter().flat_map(class);
+pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
+    let spec = &engine.spec;
+    let classes = spec.agents.iter().flat_map(|agent| class(engine, agent));
     let local_api = (!spec.restrict_local_api).then(|| {
         Finding::failure(
             "LocalApiUnrestricted",
@@ -20,7 +22,7 @@ pub(super) fn check(spec: &DecisionEngineSpec) -> Vec<Finding> {
     classes.chain(local_api).chain(durability(spec)).chain(connections(spec)).collect()
 }
 
-fn class(agent: &Agent) -> Vec<Finding> {
+fn class(engine: &DecisionEngine, agent: &Agent) -> Vec<Finding> {
     let name = &agent.class;
     let mut findings = Vec::new();
     if agent.replicate.as_ref().is_some_and(|replicate| replicate.authorize.is_none()) {
@@ -45,12 +47,12 @@ fn class(agent: &Agent) -> Vec<Finding> {
             "Remove localApi, unless the application uses those routes.",
         ));
     }
-    if agent.app.state_check.is_none() {
+    if agent.app.state_check.is_none() && !compares_files(engine, agent) {
         findings.push(Finding::failure(
             "NoStateCheck",
             format!("Class {name} has no state check, so a replica can lose or change its state unnoticed."),
             match agent.has_volume() {
-                true => "Set app.stateCheck.path to volume, which compares the files in snapshot.volume.",
+                true => "Set app.volumeCheck to {}, which compares the files in snapshot.volume.",
                 false => "Set app.stateCheck.path to a path that returns the whole state or its checksum.",
             },
         ));

@@ -30,7 +30,8 @@ fn a_writable_claim_becomes_one_for_each_pod_and_its_files_are_compared() {
     let [_group, _writer, engine] = written(&directory, "engine.yaml");
     let class = &engine["spec"]["agents"][0];
     assert_eq!(class["snapshot"], json!({"volume": {"name": "data"}}));
-    assert_eq!(class["app"]["stateCheck"], json!({"path": "volume"}));
+    assert_eq!(class["app"]["volumeCheck"], json!({}));
+    assert_eq!(class["app"].get("stateCheck"), None);
 
     let [set] = written(&directory, "workload.yaml");
     let expected = json!({

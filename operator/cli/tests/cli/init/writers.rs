@@ -17,7 +17,8 @@ fn the_default_says_how_to_keep_existing_clients() {
     assert_script(directory.path(), &format!("{INIT} --store-header Cookie"), 0, "again with --own-login");
     let [_group, _writer, engine] = written(&directory, "engine.yaml");
     assert!(engine["spec"]["agents"][0]["replicate"]["authorize"].is_object());
-    assert_eq!(engine["metadata"]["annotations"], json!({"decree.dev/read-your-writes": "true"}));
+    assert_eq!(engine["spec"]["agents"][0]["replicate"]["readYourWrites"], true);
+    assert_eq!(engine["metadata"].get("annotations"), None);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use decree_crds::engine::additions::StatusAdditions;
 use decree_crds::engine::status::LogStatus;
 use decree_wire::document::file;
 use decree_wire::document::group::Group;
@@ -20,7 +21,7 @@ use crate::controller::engine::mirror::{GroupTopics, wanted};
 use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::group::{self, Verdict};
-use crate::controller::engine::plan::{import, level, mirror, settings};
+use crate::controller::engine::plan::{generator, import, mirror, settings};
 use crate::model::conditions::Problem;
 use crate::model::sidecar_config::Log;
 use crate::model::spec::Engine;
@@ -66,11 +67,11 @@ impl LogBackend for RaftLog<'_> {
         Ok(())
     }
 
-    fn plan(&self, fetched: &Fetched, plan: &mut Plan) -> LogPlan {
+    fn plan(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) -> LogPlan {
         // Topics come first: with `Published` durability, the settings entry cannot commit without the decisions
         // topic.
         let topics = self.plan_topics(fetched, plan);
-        self.plan_settings(fetched, plan);
+        self.plan_settings(fetched, plan, additions);
         other_topics::plan_events_and_access(self.engine, &topics, fetched, plan);
         let (config, certified) = self.sidecar_config(&topics, fetched);
         let genesis = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
@@ -135,7 +136,7 @@ impl RaftLog<'_> {
         topics
     }
 
-    fn plan_settings(&self, fetched: &Fetched, plan: &mut Plan) {
+    fn plan_settings(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) {
         plan.log = fetched.object.status.as_ref().and_then(|status| status.log.clone());
         let missing = GroupView::default();
         let view = fetched.group.as_ref().unwrap_or(&missing);
@@ -154,13 +155,13 @@ impl RaftLog<'_> {
                     && let Some(problem) = import::group_conflict(fetched, genesis.position(0), &first)
                 {
                     plan.problems.push(problem);
-                } else {
-                    settings::plan(self.engine, fetched, position, &first, &id, &mut recorded, plan);
+                } else if let Some(effective) =
+                    settings::plan(self.engine, fetched, position, &first, &id, &mut recorded, plan)
+                {
+                    generator::record(&effective, fetched, additions);
                 }
             }
-            Verdict::Unsettled => {
-                plan.actions.push(Action::AppendSettings(level::first_settings(self.engine, fetched)))
-            }
+            Verdict::Unsettled => settings::plan_first(self.engine, fetched, plan, additions),
             Verdict::Reading(from) => plan.actions.push(Action::FindSettings { id: id.clone(), from }),
             Verdict::Unled | Verdict::Refused(_) => {}
         }

@@ -1,12 +1,20 @@
 //! Gives a generator to each class whose spec names none, and reports those that keep an older one. No I/O.
+//!
+//! A log on a topic starts before any pod, so the operator cannot know what the sidecars of `sidecar.image` support.
+//! Such a log starts with an old generator, and `status.generatorsPending` lets it change once, when they report.
 
 use decree_crds::DecisionEngine;
-use decree_wire::hook::{GENERATOR_5, choose_generator};
-use decree_wire::settings::Settings;
+use decree_crds::engine::additions::{GeneratorStatus, StatusAdditions};
+use decree_wire::hook::{
+    GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5, GENERATOR_5_LEVEL, choose_generator,
+};
+use decree_wire::settings::{DETERMINISTIC_LEVEL, Settings};
 
 use crate::controller::conditions::find_true;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::generator::{CONDITION, message_prefix};
+use crate::remediation::outdated;
 
 /// The deterministic classes whose spec names no generator.
 fn unset(object: &DecisionEngine) -> impl Iterator<Item = &str> {
@@ -27,7 +35,32 @@ pub(super) fn inherit(wanted: &mut Settings, object: &DecisionEngine, current: i
     }
 }
 
-/// Repeats the stored condition. It is the status's only record of the generators, so it must outlast an outage.
+/// The level of the newest generator that every sidecar supports. `None` if that is unknown, or no class would get it.
+pub(super) fn newest_level(fetched: &Fetched) -> Option<u32> {
+    unset(&fetched.object).next()?;
+    let supported = outdated::level(&fetched.view, &fetched.pods);
+    let levels = [GENERATOR_5_LEVEL, GENERATOR_4_LEVEL, GENERATOR_2_LEVEL, DETERMINISTIC_LEVEL];
+    levels.into_iter().find(|level| *level <= supported)
+}
+
+/// Whether a class names no generator, and the sidecars have not reported which ones they support.
+pub(super) fn awaits_sidecars(fetched: &Fetched) -> bool {
+    unset(&fetched.object).next().is_some() && newest_level(fetched).is_none()
+}
+
+/// Records the generators of the `effective` settings, which must be those that this round wants.
+pub(crate) fn record(effective: &Settings, fetched: &Fetched, additions: &mut StatusAdditions) {
+    let of_class = |class: &String| {
+        let mut status = GeneratorStatus::default();
+        status.generator = effective.generator(class)?.cast_signed();
+        status.class.clone_from(class);
+        Some(status)
+    };
+    additions.generators = effective.classes.keys().filter_map(of_class).collect();
+    additions.generators_pending &= awaits_sidecars(fetched);
+}
+
+/// Repeats the stored condition. An older operator reads the generators from it, so it must outlast an outage.
 pub(super) fn stored_alert(object: &DecisionEngine) -> Option<Alert> {
     let condition = find_true(&object.status.as_ref()?.conditions, CONDITION)?;
     Some(Alert { reason: CONDITION, message: condition.message.clone() })
@@ -57,12 +90,11 @@ mod tests {
     use decree_wire::settings::HookSettings;
 
     use super::super::tests::{action_names, fetched, provisioned};
-    use super::super::{Action, Plan, level, plan};
+    use super::super::{Action, Plan, level, plan, plan_with_rollouts, rollout};
     use super::*;
     use crate::backend::log::{Error, Scan};
     use crate::controller::cache::engines::SettingsScan;
     use crate::controller::conditions;
-    use crate::controller::engine::observed::Fetched;
     use crate::model::generator::in_status;
     use crate::model::spec::{Engine, example};
 
@@ -117,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_log_gets_the_newest_generator_unless_the_engine_has_its_own_image() {
+    fn a_new_log_starts_with_the_newest_generator_unless_its_image_is_unknown() {
         let mut state = recreated(settings(2, 11));
         assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(5));
         state.object.spec.sidecar.image = Some("sidecar:older".into());
@@ -169,5 +201,55 @@ mod tests {
         let topic: &mut TopicStatus = state.object.status.as_mut().unwrap().topic.as_mut().unwrap();
         topic.settings = topic.settings.take().map(SettingsStatus::invalidated);
         assert_eq!(appended(&plan(&unnamed(), &state)), Some(4));
+    }
+
+    /// Plans a round, and stores its status.
+    fn reconcile(state: &mut Fetched) -> Plan {
+        let mut additions = state.object.status_additions();
+        let rollouts = rollout::plan(&unnamed(), state, &Default::default());
+        let planned = plan_with_rollouts(&unnamed(), state, &rollouts, &mut additions);
+        store(&planned, state);
+        state.object.set_status_additions(&additions);
+        planned
+    }
+
+    #[test]
+    fn the_status_has_the_generator_without_the_condition() {
+        let mut state = recreated(settings(4, 20));
+        reconcile(&mut state);
+        state.object.status.as_mut().unwrap().conditions.clear();
+        assert_eq!(in_status(&state.object, "opa"), Some(4));
+    }
+
+    #[test]
+    fn a_new_log_with_its_own_image_gets_the_newest_generator_once_its_sidecars_report() {
+        for (reported, generator, level) in [(20, 5, 20), (19, 4, 17), (15, 2, 11)] {
+            let mut state = recreated(settings(1, 8));
+            state.object.spec.sidecar.image = Some("mirror/sidecar".into());
+            let mut additions = StatusAdditions::default();
+            super::super::settings::plan_first(&unnamed(), &state, &mut Plan::default(), &mut additions);
+            state.object.set_status_additions(&additions);
+            assert_eq!(appended(&reconcile(&mut state)), None);
+
+            state.view = level::tests::agents(&[20, reported]).view;
+            assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(generator));
+            assert_eq!(appended(&reconcile(&mut state)), Some(generator));
+            state.read.as_mut().unwrap().last = Some((6, settings(generator, level)));
+            assert_eq!(appended(&reconcile(&mut state)), None);
+            assert!(!state.object.status_additions().generators_pending);
+
+            state.view = level::tests::agents(&[20, 20]).view;
+            assert_eq!(appended(&reconcile(&mut state)), None, "an upgrade alone");
+        }
+    }
+
+    #[test]
+    fn an_existing_log_with_its_own_image_keeps_its_generator() {
+        let mut state = recreated(settings(1, 8));
+        state.object.spec.sidecar.image = Some("mirror/sidecar".into());
+        reconcile(&mut state);
+        state.view = level::tests::agents(&[20]).view;
+        assert_eq!(appended(&reconcile(&mut state)), None);
+        assert_eq!(in_status(&state.object, "opa"), Some(1));
     }
 }

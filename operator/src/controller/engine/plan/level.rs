@@ -52,6 +52,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
     let needed = [
         newest_supported(fetched),
+        generator::newest_level(fetched),
         request::level(&fetched.object).ok().flatten().filter(|level| *level > BASE_LEVEL),
         opts_in_to(engine, GENERATOR_5).then_some(GENERATOR_5_LEVEL),
         opts_in_to(engine, GENERATOR_4).then_some(GENERATOR_4_LEVEL),
@@ -85,7 +86,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
 }
 
 /// The engine's own image may be an older release.
-fn has_default_image(fetched: &Fetched) -> bool {
+pub(super) fn has_default_image(fetched: &Fetched) -> bool {
     fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty)
 }
 
@@ -307,9 +308,13 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
     (level, alert)
 }
 
-/// The level in the annotation, or else the lowest.
+/// The level in the annotation or the one that a new log's generators wait for, or else the lowest.
 fn requested(fetched: &Fetched) -> u32 {
-    request::level(&fetched.object).ok().flatten().unwrap_or(BASE_LEVEL)
+    let mut level = request::level(&fetched.object).ok().flatten();
+    if fetched.object.status_additions().generators_pending {
+        level = level.max(generator::newest_level(fetched));
+    }
+    level.unwrap_or(BASE_LEVEL)
 }
 
 /// Lists the fixes that a log at `level` lacks for the features that it uses, and that only the annotation turns on.
@@ -374,7 +379,7 @@ pub(super) fn held(engine: &Engine, fetched: &Fetched, level: Option<u32>) -> Op
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::sync::Arc;
 
     use decree_wire::document::snapshots::Snapshots;
@@ -388,7 +393,7 @@ mod tests {
     use crate::remediation::detector::suspect::{self, AgentView, Liveness};
 
     /// Agents `opa-0`, `opa-1` and so on, whose sidecars report these levels.
-    fn agents(levels: &[u32]) -> Fetched {
+    pub(crate) fn agents(levels: &[u32]) -> Fetched {
         let mut all = fetched(None);
         for (number, level) in levels.iter().enumerate() {
             let pod = format!("opa-{number}");

@@ -177,7 +177,13 @@ mod tests {
 
     /// Stores the Secret. Returns its revision and generation, and whether the pods are told at once.
     fn reconcile(state: &mut Fetched, workloads: &Workloads) -> (String, u64, bool) {
-        let actions = plan_with_rollouts(&example(), state, &plan(&example(), state, workloads)).actions;
+        let actions = plan_with_rollouts(
+            &example(),
+            state,
+            &plan(&example(), state, workloads),
+            &mut Default::default(),
+        )
+        .actions;
         if let Some(Action::ApplySecret(secret)) = actions.first() {
             state.secret = Some(secret.as_ref().clone());
         }

@@ -14,6 +14,7 @@ mod log;
 use std::collections::BTreeSet;
 
 use decree_crds::engine::DecisionEngineSpec;
+use decree_crds::engine::additions::RefusedSkipStatus;
 use decree_crds::engine::agents::Digest;
 use decree_crds::engine::status::PlaceStatus;
 use decree_crds::labels;
@@ -63,6 +64,16 @@ pub(crate) fn plan(
     plan.passed = log.and_then(|log| passed(fetched, log)).as_ref().map(status);
     plan.skipped = Some(skipped_status(&skips));
     skips
+}
+
+/// `status.refusedSkip`, if the planned `alerts` refuse a skip while the annotation names a position.
+pub(crate) fn refusal_status(fetched: &Fetched, alerts: &[Alert]) -> Option<RefusedSkipStatus> {
+    let position = Position(fetched.object.annotations().get(labels::SKIP)?.trim().parse().ok()?);
+    let not_blocked = with_remedy(Refusal::NotBlocked, position, "");
+    let mut status = RefusedSkipStatus::default();
+    status.position = i64::try_from(position.0).ok()?;
+    status.not_blocked = alerts.contains(&not_blocked);
+    alerts.iter().any(|alert| alert.reason == not_blocked.reason).then_some(status)
 }
 
 /// The skipped commands, in the form that the status records.
@@ -1136,5 +1147,22 @@ mod tests {
             let next = next(&fixture.engine, &fixture.fetched, &fixture.stored, Some(log));
             assert_eq!(next.alerts[0].message.contains("rollout.strategy: Replay"), is_offered);
         }
+    }
+
+    #[test]
+    fn the_status_says_whether_a_skip_is_refused_because_no_agent_is_blocked() {
+        let refusal = |fixture: &mut Fixture| {
+            fixture.reconcile();
+            let log = Log { own: &fixture.log, ancestors: &[] };
+            let alerts = next(&fixture.engine, &fixture.fetched, &fixture.stored, Some(log)).alerts;
+            refusal_status(&fixture.fetched, &alerts).map(|status| (status.position, status.not_blocked))
+        };
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.annotate("8");
+        assert_eq!(refusal(&mut fixture), Some((8, true)));
+        fixture.annotate("7");
+        assert_eq!(refusal(&mut fixture), None);
+        fixture.respond("b", true);
+        assert_eq!(refusal(&mut fixture), Some((7, false)));
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 use decree_crds::DecisionEngine;
-use decree_crds::engine::agents::Agent;
+use decree_operator::model::spellings::compares_files;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -99,7 +99,7 @@ async fn check(cluster: &Cluster, engine: &DecisionEngine, pods: &[&Pod]) -> Res
 
 /// Only the running pods know what their volumes hold.
 async fn uncompared_stores(cluster: &Cluster, engine: &DecisionEngine) -> Result<Option<Finding>> {
-    if !engine.spec.agents.iter().any(Agent::compares_files) {
+    if !engine.spec.agents.iter().any(|agent| compares_files(engine, agent)) {
         return Ok(None);
     }
     let agents = agents::list(cluster, engine).await?;
@@ -109,7 +109,7 @@ async fn uncompared_stores(cluster: &Cluster, engine: &DecisionEngine) -> Result
         Finding::failure(
             "StoreNotCompared",
             format!("The state check cannot compare {}, so that data can differ unnoticed.", Vec::from_iter(stores).join(", ")),
-            "Set app.stateCheck.path to a path that returns the data. If it is not state, list it in app.stateCheckIgnore.",
+            "Instead of app.volumeCheck, set app.stateCheck.path to a path that returns the data. If it is not state, list it in app.stateCheckIgnore.",
         )
     }))
 }

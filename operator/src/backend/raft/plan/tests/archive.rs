@@ -105,9 +105,10 @@ fn the_recovered_condition_leads_with_the_loss_and_keeps_its_start_time() {
     facts.seen = Some(Timestamp::UNIX_EPOCH);
     let message = |facts: &Facts, stored: &str| {
         let mut alerts = plan(facts).alerts;
-        loss::keep_start_time(&mut alerts, stored);
+        loss::keep_start(facts, None, stored, &mut alerts);
         alerts.into_iter().find(|alert| alert.reason == "Recovered").unwrap().message
     };
+    let mut field = loss::keep_start(&facts, None, "", &mut []).unwrap();
     let first = message(&facts, "");
     assert!(first.starts_with("Writes acknowledged after 1970-01-01T00:16:40Z were lost. "), "{first}");
 
@@ -121,4 +122,10 @@ fn the_recovered_condition_leads_with_the_loss_and_keeps_its_start_time() {
     facts.remembered_of = Some(genesis.incarnation);
     assert!(message(&facts, "").starts_with("All entries from position 6001 onward were lost"));
     assert_eq!(message(&facts, &first), first);
+
+    let mut alerts = plan(&facts).alerts;
+    assert_eq!(loss::keep_start(&facts, Some(field.clone()), "", &mut alerts), Some(field.clone()));
+    assert!(alerts.iter().any(|alert| alert.message == first), "the field alone has the time");
+    field.incarnation = "earlier".into();
+    assert_eq!(loss::keep_start(&facts, Some(field), "", &mut []), None);
 }

@@ -1,0 +1,137 @@
+//! The fields of a `DecisionEngine` that its exhaustive structs do not have, in a tree of the same shape.
+
+use kube::KubeSchema;
+use kube::core::Duration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::additions::is_default;
+
+/// Additions to `spec`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SpecAdditions {
+    /// The classes, in any order. One without additions may be missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub agents: Vec<AgentAdditions>,
+}
+
+impl SpecAdditions {
+    /// The additions of a class, which are empty if it has none.
+    #[must_use]
+    pub fn agent(&self, class: &str) -> AgentAdditions {
+        self.agents.iter().find(|agent| agent.class == class).cloned().unwrap_or_default()
+    }
+
+    /// The additions of a class, which are created if it has none.
+    pub fn agent_mut(&mut self, class: &str) -> &mut AgentAdditions {
+        let index = self.agents.iter().position(|agent| agent.class == class).unwrap_or(self.agents.len());
+        if index == self.agents.len() {
+            self.agents.push(AgentAdditions { class: class.into(), ..AgentAdditions::default() });
+        }
+        &mut self.agents[index]
+    }
+}
+
+/// Additions to `spec.agents[]`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AgentAdditions {
+    /// Name of the class.
+    pub class: String,
+    /// Additions to `app`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub app: AppAdditions,
+    /// Additions to `replicate`.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
+    pub replicate: ReplicateAdditions,
+}
+
+/// Additions to `spec.agents[].app`.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+#[x_kube(validation = Rule::new("!has(self.volumeCheck) || !has(self.stateCheck) || self.stateCheck.path == 'volume'")
+    .message("volumeCheck cannot be combined with the stateCheck of a route, because a class has one state check. Remove one of them."))]
+pub struct AppAdditions {
+    /// A state check that compares the files of `snapshot.volume` across agents: SQLite databases by schema and rows,
+    /// and other files by content. `{}` turns it on. Use it instead of `stateCheck`. Default: no check. See
+    /// docs/how-to/find-divergence.md#compare-files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_check: Option<VolumeCheck>,
+}
+
+/// A periodic comparison of the agents' files.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct VolumeCheck {
+    /// Interval between checks while the agent is idle. The files are also checked at each snapshot. Range: 1s to 24h.
+    /// Default: 10s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
+        .message("volumeCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s"))]
+    pub every: Option<Duration>,
+    /// Also checks at that interval while commands arrive, unless the class has keys. Commands wait during each
+    /// check. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub under_load: Option<bool>,
+}
+
+/// Additions to `spec.agents[].replicate`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ReplicateAdditions {
+    /// Makes a client's reads wait for its own last write, with a token in a cookie and a header. Default: false. See
+    /// docs/reference/http-api.md#reading-your-own-writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_your_writes: Option<bool>,
+}
+
+/// Additions to `status`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct StatusAdditions {
+    /// The generator of each class that has a hook in the log's latest settings. See
+    /// docs/how-to/upgrade.md#generators.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generators: Vec<GeneratorStatus>,
+    /// Whether the log was started before the sidecars of `sidecar.image` reported their protocol level. Once they
+    /// do, each class that names no generator gets the newest one that they support.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub generators_pending: bool,
+    /// Lowest position of a poison command at which an agent has halted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub halted_at: Option<i64>,
+    /// Present while the operator refuses the position in the annotation `decree.dev/skip`. The condition
+    /// `SkipRefused` has the explanation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_skip: Option<RefusedSkipStatus>,
+}
+
+/// The generator of a class.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct GeneratorStatus {
+    /// Name of the class.
+    pub class: String,
+    /// The generator that new commands get.
+    pub generator: i32,
+}
+
+/// A skip that the operator refuses.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RefusedSkipStatus {
+    /// Position of the command.
+    pub position: i64,
+    /// Whether the cause is that no agent has reported being blocked there. The skip proceeds once one does.
+    pub not_blocked: bool,
+}
