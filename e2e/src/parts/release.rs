@@ -26,8 +26,10 @@ impl Release {
     pub const V0_2: Self = Self { commit: "04099b7a", level: 10, has_cli: true };
     pub const V0_3: Self = Self { commit: "0106faee", level: 15, has_cli: true };
     pub const V0_4: Self = Self { commit: "68199348", level: 19, has_cli: true };
+    pub const V0_5: Self = Self { commit: "3dc00f3a", level: 20, has_cli: false };
 
-    const ALL: [Self; 5] = [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4];
+    const ALL: [Self; 6] =
+        [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
 
     pub fn of_commit(commit: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|release| release.commit == commit);

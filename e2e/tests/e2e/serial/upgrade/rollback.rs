@@ -3,6 +3,8 @@
 //! The handover tests' fixture then checks that every pod has each acknowledged decision once, made by the right
 //! revision.
 
+mod release_0_5;
+
 use anyhow::{Result, ensure};
 use decree_e2e::client::Client;
 use decree_e2e::fixtures::agents::{Agent, message_of, status_of};
