@@ -6,7 +6,7 @@ watchNamespaces: []
 
 # Operator image.
 image:
-  # Repository, without a tag. Required, because images are not published yet. See docs/how-to/install.md.
+  # Repository, without a tag. Required, unless the chart is a release's package. See docs/how-to/install.md.
   repository: ""
   # Defaults to the chart's appVersion.
   tag: ""
@@ -17,7 +17,7 @@ image:
 sidecar:
   # Sidecar image. It is pulled with the workload pod's imagePullSecrets.
   image:
-    # Repository, without a tag. Required.
+    # Repository, without a tag. Required, unless the chart is a release's package.
     repository: ""
     # Defaults to the chart's appVersion.
     tag: ""

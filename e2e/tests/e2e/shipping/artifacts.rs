@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
-use decree_e2e::install::NAMESPACE;
+use decree_e2e::install::{NAMESPACE, RELEASE};
 use serde_json::Value;
 
 use super::tools::{self, items, of_kind, run, text};
@@ -51,6 +51,16 @@ fn a_release_has_the_command_the_charts_a_manifest_sboms_notices_and_checksums()
     check_sbom(&dist.join(sidecar), &notices, &["cargo/openraft", "github/madler/zlib"], "proptest")?;
     assert_eq!(names(&directory.path().join("decree/files"))?, names(&tools::path("charts/decree/files"))?);
     check_manifest(&tools::objects(&fs::read_to_string(dist.join("install.yaml"))?)?);
+    check_chart(&dist.join(chart), &directory.path().join("decree"))
+}
+
+/// The package needs no values, and still documents them.
+fn check_chart(package: &Path, unpacked: &Path) -> Result<()> {
+    check_images(&tools::objects(&tools::helm()?.template(RELEASE, package, NAMESPACE, &[])?)?);
+    let packaged = fs::read_to_string(unpacked.join("values.yaml"))?;
+    for comment in tools::read("charts/decree/values.yaml")?.lines().filter(|line| line.contains('#')) {
+        assert!(packaged.contains(comment), "the package lacks {comment}");
+    }
     Ok(())
 }
 
@@ -118,7 +128,10 @@ fn check_manifest(objects: &[Value]) {
     let crds = of_kind(objects, "CustomResourceDefinition");
     let kinds: BTreeSet<_> = crds.iter().map(|crd| text(&crd["spec"]["names"]["kind"])).collect();
     assert_eq!(kinds, ["ConsensusGroup", "DecisionEngine"].into());
+    check_images(objects);
+}
 
+fn check_images(objects: &[Value]) {
     let operator = &of_kind(objects, "Deployment")[0]["spec"]["template"]["spec"]["containers"][0];
     assert_eq!(operator["image"], "registry.example:5000/team/operator:123");
     let sidecar = items(&operator["env"]).find(|variable| variable["name"] == "DECREE_SIDECAR_IMAGE");
