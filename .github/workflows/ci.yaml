@@ -21,6 +21,9 @@ jobs:
   verify:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.shard && 180 || 90 }}
+    env:
+      # Pull requests, shards and releases can all read the cache of main.
+      SAVES_CACHE: ${{ github.ref == 'refs/heads/main' && !inputs.shard }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -41,6 +44,13 @@ jobs:
         run: |
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet
           sudo modprobe --all br_netfilter nf_conntrack overlay
+      # A run that saves the cache starts without an older one, so that outdated dependencies do not pile up in it.
+      - uses: actions/cache/restore@v4
+        id: cache
+        with:
+          path: ${{ runner.temp }}/cache
+          key: verify-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml', 'e2e/parts/**', 'e2e/src/parts/**') }}
+          restore-keys: ${{ env.SAVES_CACHE != 'true' && 'verify-' || '' }}
       # The test cluster needs Debian 12, root and the host's cgroups. Its files are on a volume, because
       # containerd cannot use an overlay file system inside another.
       - name: Run .ci/run
@@ -51,11 +61,22 @@ jobs:
           docker run --rm --init --privileged --cgroupns=host --network=host \
             --volume /var/lib/decree-bed --volume /lib/modules:/lib/modules:ro \
             --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/checkout" --workdir /checkout \
+            --volume "$RUNNER_TEMP/cache/decree:/root/.cache/decree" \
+            --volume "$RUNNER_TEMP/cache/crates:/usr/local/cargo/registry" \
             --volume "$(command -v cargo-nextest):/usr/bin/cargo-nextest:ro" \
             --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 --env CI --env SHARD \
             docker.io/library/rust:1.95-bookworm sh -ec '
               git config --global --add safe.directory /checkout
               exec .ci/run ${SHARD:+--shard=$SHARD}'
+      - name: Make the container's cache readable
+        id: readable
+        if: env.SAVES_CACHE == 'true' && steps.cache.outputs.cache-hit != 'true'
+        run: sudo chown -R "$USER" "$RUNNER_TEMP/cache"
+      - uses: actions/cache/save@v4
+        if: steps.readable.outcome == 'success'
+        with:
+          path: ${{ runner.temp }}/cache
+          key: ${{ steps.cache.outputs.cache-primary-key }}
 
   deny:
     if: ${{ !inputs.shard }}
@@ -66,7 +87,9 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      - run: cargo install --locked cargo-deny@0.19.0
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-deny@0.19.0
       - run: cargo deny --locked check licenses bans sources
       # A new advisory must not block an unrelated change.
       - run: cargo deny --locked check advisories

@@ -41,6 +41,7 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yaml
 
+  # What is published compiles without a cache. A tag can read only the cache of main, which has another Cargo profile.
   images:
     needs: [version, ci]
     strategy:

@@ -1,0 +1,23 @@
+version: 2
+updates:
+  - package-ecosystem: cargo
+    directory: /
+    schedule:
+      interval: weekly
+    groups:
+      compatible:
+        update-types: [minor, patch]
+    ignore:
+      # Its types are in released signatures, and later versions encode a vote differently.
+      - dependency-name: openraft
+      - dependency-name: openraft-*
+      # The sidecar parses its journal files.
+      - dependency-name: fjall
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    groups:
+      actions:
+        patterns: ["*"]
