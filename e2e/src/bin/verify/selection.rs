@@ -114,6 +114,7 @@ pub(crate) const NEED_A_RELEASE: &[(Release, &[&str])] = &[
     (Release::V0_2, &["serial::upgrade::release_0_2", "applications::upgrade::release_0_2"]),
     (Release::V0_3, &["serial::upgrade::rollback::release_0_3", "applications::upgrade::release_0_3"]),
     (Release::V0_4, &["serial::upgrade::rollback::release_0_4", "applications::upgrade::release_0_4"]),
+    (Release::V0_5, &["serial::upgrade::rollback::release_0_5"]),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.
@@ -385,6 +386,7 @@ mod tests {
             (Shard::Local, cluster_test("shipping::a")),
             (Shard::Applications, cluster_test("applications::recipes::a")),
             (Shard::Upgrades, cluster_test("applications::upgrade::a")),
+            (Shard::Upgrades, cluster_test("serial::upgrade::rollback::release_0_5::a")),
             (Shard::Infrastructure, cluster_test("installation::a")),
             (Shard::Guarantees, cluster_test("guarantees::new::a")),
             (Shard::RaftFaults, cluster_test("serial::group_faults::a")),
