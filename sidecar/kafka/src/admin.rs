@@ -141,7 +141,10 @@ impl Admin {
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {
         self.drain_logs();
         match (code, self.client().context().last_failure()) {
-            (Code::OperationTimedOut, Some(failure)) => attempt.caused_by(&failure),
+            // The other two codes end the pending requests when librdkafka returns to the bootstrap servers.
+            (Code::OperationTimedOut | Code::BrokerTransportFailure | Code::DestroyBroker, Some(failure)) => {
+                attempt.caused_by(&failure)
+            }
             _ => attempt.error(code, detail),
         }
     }

@@ -103,7 +103,10 @@ impl Consumer {
     /// Converts a librdkafka error, using the underlying connection error if brokers are unreachable.
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {
         match (code, self.client().context().last_failure()) {
-            (Code::AllBrokersDown | Code::OperationTimedOut, Some(failure)) => attempt.caused_by(&failure),
+            // `DestroyBroker` ends the pending requests when librdkafka returns to the bootstrap servers.
+            (Code::AllBrokersDown | Code::DestroyBroker | Code::OperationTimedOut, Some(failure)) => {
+                attempt.caused_by(&failure)
+            }
             _ => attempt.error(code, detail),
         }
     }

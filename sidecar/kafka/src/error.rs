@@ -142,6 +142,7 @@ impl Attempt {
         match code {
             Code::AllBrokersDown
             | Code::BrokerTransportFailure
+            | Code::DestroyBroker
             | Code::Resolve
             | Code::BrokerNotAvailable => Error::Unreachable { attempt, brokers, detail },
             Code::OperationTimedOut | Code::RequestTimedOut | Code::TimedOutQueue => {
@@ -198,6 +199,7 @@ mod tests {
     fn error_codes_map_to_a_reason_and_retryability() {
         for (code, reason, retryable) in [
             (Code::AllBrokersDown, "KafkaUnreachable", true),
+            (Code::DestroyBroker, "KafkaUnreachable", true),
             (Code::OperationTimedOut, "KafkaTimeout", true),
             (Code::SaslAuthenticationFailed, "KafkaUnauthenticated", true),
             (Code::TopicAuthorizationFailed, "KafkaUnauthorized", true),
