@@ -269,6 +269,7 @@ impl TestCluster {
         ];
         if self.kafka_certificates().exists() {
             variables.push(("DECREE_KAFKA", self.kafka_bootstrap()));
+            variables.push(("DECREE_KAFKA_DISKS", self.dir().join("kafka").display().to_string()));
             variables.push(("DECREE_KAFKA_CERTIFICATES", self.kafka_certificates().display().to_string()));
         }
         variables

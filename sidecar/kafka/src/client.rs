@@ -142,6 +142,8 @@ pub(crate) fn reader(connection: &Connection, group: &str, queue_kbytes: u32) ->
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
         .set("isolation.level", "read_committed")
+        // Brokers send batches from disk unchecked, so a damaged byte would become a changed record.
+        .set("check.crcs", "true")
         .set("auto.offset.reset", "error")
         .set("enable.partition.eof", "true")
         // Poll interval of an idle reader. Records arrive immediately, but at startup and after transaction

@@ -38,6 +38,8 @@ mod connection_failure;
 #[cfg(feature = "client")]
 mod consumer;
 #[cfg(feature = "client")]
+mod damage;
+#[cfg(feature = "client")]
 mod error;
 #[cfg(feature = "client")]
 mod multi_reader;

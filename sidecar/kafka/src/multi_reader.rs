@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::client;
 use crate::connection::Connection;
 use crate::consumer::{Consumer, partition_list};
+use crate::damage::is_damaged_batch;
 use crate::error::{Error, Result};
 use crate::native::Event;
 use crate::record::Record;
@@ -48,7 +49,7 @@ pub enum TopicEvent {
 const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A consumer of many topics. If a topic is trimmed past the read position or recreated, reading resumes at
-/// its end.
+/// its end. So it does after a damaged record batch, which is reported as [`TopicEvent::Failed`].
 pub struct MultiReader {
     consumer: Consumer,
     topics: Mutex<HashMap<String, State>>,
@@ -57,8 +58,8 @@ pub struct MultiReader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Read,
-    /// Unassigned at this time. librdkafka aborts the process if asked to stop a partition that is already
-    /// stopping (librdkafka issue 5573) and does not signal completion, so reassignment waits for
+    /// Unassigned at this time. Before 2.16, librdkafka aborts the process if asked to stop a partition that
+    /// is already stopping (librdkafka issue 5573). It does not signal completion, so reassignment waits for
     /// [`REASSIGN_DELAY`].
     Removed(Instant),
 }
@@ -154,6 +155,10 @@ impl MultiReader {
             let Some(event) = self.consumer.poll() else { break };
             match event {
                 Event::Record { topic, record } => events.push(TopicEvent::Record { topic, record }),
+                Event::Failed { topic: Some(topic), error } if is_damaged_batch(&error) => {
+                    let error = self.skip_damage(&topic, &error.detail);
+                    events.push(TopicEvent::Failed { topic, error });
+                }
                 Event::Failed { topic: Some(topic), error } => {
                     let attempt =
                         self.consumer.attempt(format!("read topic {topic}"), &topic, OFFSET_LOOKUP_TIMEOUT);
@@ -171,6 +176,23 @@ impl MultiReader {
             }
         }
         Ok(events)
+    }
+
+    /// Moves to the end of a topic that has a damaged batch, and returns the error to report.
+    fn skip_damage(&self, topic: &str, detail: &str) -> Error {
+        tracing::warn!(topic, detail, "skipping a damaged record batch; check the broker's disk");
+        let topics = self.topics.lock();
+        if topics.get(topic) == Some(&State::Read)
+            && let Err(error) = self.consumer.seek(topic, Offset::End)
+        {
+            tracing::warn!(topic, %error, "cannot move past a damaged record batch");
+        }
+        Error::Failed {
+            attempt: format!("read topic {topic}"),
+            detail: format!(
+                "the broker has a damaged record batch ({detail}). Reading resumes at the topic's end"
+            ),
+        }
     }
 
     async fn offset_of(&self, topic: &str, ago: Duration) -> Result<Offset> {

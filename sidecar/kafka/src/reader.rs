@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::client;
 use crate::connection::Connection;
 use crate::consumer::{Consumer, changed_id};
+use crate::damage::is_damaged_batch;
 use crate::error::{Attempt, Error, Result};
 use crate::native::{Event, NativeError};
 use crate::record::Record;
@@ -104,6 +105,7 @@ enum Stopped {
     OutOfRange,
     Truncated(String),
     Replaced(String),
+    Damaged(String),
     Failed(NativeError),
 }
 
@@ -148,8 +150,8 @@ impl Reader {
     /// # Errors
     /// `Unreachable` means that there is no connection. The reader keeps reconnecting, so call again, but
     /// verify that the log is unchanged before applying more records. `OutOfRange`, `Truncated`,
-    /// `Unauthorized` and `TopicMissing` persist until [`Reader::seek`]. `TopicReplaced` requires a new
-    /// reader.
+    /// `Unauthorized` and `TopicMissing` persist until [`Reader::seek`]. So does `Failed` for a damaged batch,
+    /// which follows the records before that batch. `TopicReplaced` requires a new reader.
     pub async fn next(&mut self, max_records: usize, max_bytes: usize, wait: Duration) -> Result<Fetched> {
         if let Some(error) = self.deferred.take() {
             return Err(error);
@@ -182,9 +184,8 @@ impl Reader {
 
     /// Reconnects at another offset of the same topic ID and clears the previous error.
     ///
-    /// This creates a new consumer. librdkafka aborts the process if a stopping partition is reassigned
-    /// (librdkafka issue 5573). Its own seek has no effect after fetching has stopped and is unreliable while
-    /// brokers are down.
+    /// This creates a new consumer. librdkafka's own seek has no effect after fetching has stopped, and is
+    /// unreliable while brokers are down.
     pub fn seek(&mut self, position: i64) -> Result<()> {
         if matches!(self.stopped, Some(Stopped::Replaced(_))) {
             // Seeking cannot fix a recreated topic.
@@ -315,6 +316,11 @@ impl Reader {
     /// Records an error and returns it if it must be reported immediately.
     fn fail(&mut self, topic: Option<String>, error: NativeError) -> Option<Error> {
         match error.code {
+            _ if topic.is_some() && is_damaged_batch(&error) => {
+                // Some callers retry without reporting the error.
+                tracing::warn!(topic, offset = self.next, detail = error.detail, "stopped at a damaged record batch");
+                self.stopped = Some(Stopped::Damaged(error.detail));
+            }
             Code::AutoOffsetReset if error.detail.to_lowercase().contains("truncat") => {
                 self.stopped = Some(Stopped::Truncated(error.detail));
             }
@@ -412,6 +418,13 @@ impl Reader {
             Stopped::Replaced(found) => {
                 Error::TopicReplaced { topic, expected: self.expected_id.clone().unwrap_or_default(), found }
             }
+            Stopped::Damaged(detail) => Error::Failed {
+                attempt: format!("read topic {topic} at offset {}", self.next),
+                detail: format!(
+                    "the broker has a damaged record batch ({detail}). Make a broker with an intact copy the \
+                     partition's leader, or restore the segment"
+                ),
+            },
             Stopped::Failed(error) => {
                 let attempt =
                     self.consumer.attempt(format!("read topic {topic}"), &topic, WATERMARKS_TIMEOUT);

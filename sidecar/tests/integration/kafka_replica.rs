@@ -25,7 +25,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::support::kafka::bootstrap_servers;
+use crate::support::kafka::{bootstrap_servers, overwrite_in_segment};
 use crate::support::replica::{app_settings, replica_config};
 use crate::support::settings::log_settings;
 use crate::wait::Deadline;
@@ -158,6 +158,43 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     expected.send_replace(Some(recreated));
     agent.until(|p| !p.shared).await; // an administrator has abandoned the old log
     assert_eq!(*applied.lock(), all, "nothing of the new log was applied");
+    agent.stop().await;
+    admin.delete_topic(&topic).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Kafka: cargo verify"]
+async fn the_replica_waits_before_a_damaged_command_until_the_segment_is_repaired() {
+    let connection = Connection::plain(bootstrap_servers().split(','), "decree-kafka-replica-test");
+    let admin = Admin::open(&connection, LIMIT).unwrap();
+    let propagation = PropagationWaiter::open(&connection, LIMIT).unwrap();
+    let topic = format!("sidecar-damage-{}", Uuid::new_v4());
+    let expected = watch::Sender::new(Some(create_topic(&admin, &propagation, &topic).await));
+    let refusals = BlockedOperations::default();
+    let log = LogSettings { connection, topic: topic.clone(), group: topic.clone(), refusals };
+    let log = Arc::new(KafkaLog::new(log).unwrap());
+    log.append(&NewEntry::Control(Control::Settings(log_settings()))).await.unwrap();
+    let first = append(&log, 1).await;
+    append(&log, 222_222_222).await;
+    let last = append(&log, 3).await;
+    overwrite_in_segment(&topic, b"222222222", b"922222222");
+    let applied = Applied::default();
+    let folder = tempfile::tempdir().unwrap();
+    let (port, _) = application(0, applied.clone());
+
+    let agent = Agent::start(&log, port, folder.path(), &expected);
+    let message = format!("{topic} at offset 2: the broker has a damaged record batch");
+    let reports_damage = |progress: &Progress| {
+        progress.trouble.as_ref().is_some_and(|trouble| trouble.message.contains(&message))
+    };
+    let waiting = agent.until(|progress| progress.position == Some(first) && reports_damage(progress)).await;
+    assert!(!waiting.caught_up());
+    assert_eq!(waiting.trouble.unwrap().reason, "LogUnreachable");
+    assert_eq!(*applied.lock(), ["1"]);
+
+    overwrite_in_segment(&topic, b"922222222", b"222222222");
+    agent.until(|progress| progress.position == Some(last) && progress.trouble.is_none()).await;
+    assert_eq!(*applied.lock(), ["1", "222222222", "3"]);
     agent.stop().await;
     admin.delete_topic(&topic).await.unwrap();
 }

@@ -8,6 +8,7 @@ mod cluster;
 
 mod close;
 mod coordinator;
+mod damage;
 mod faults;
 mod incarnation;
 mod mirror;

@@ -1,5 +1,7 @@
 //! An engine's topics on the test brokers.
 
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use decree_kafka::{
@@ -43,6 +45,18 @@ pub(crate) fn provision(brokers: &str, topic: &str, settings: Settings) -> Strin
 /// The test brokers, as `HOST:PORT,…`.
 pub(crate) fn bootstrap_servers() -> String {
     std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers")
+}
+
+/// Overwrites the first occurrence of `old` in the segment of a topic that has one replica.
+pub(crate) fn overwrite_in_segment<const N: usize>(topic: &str, old: &[u8; N], new: &[u8; N]) {
+    let disks = std::env::var("DECREE_KAFKA_DISKS").expect("DECREE_KAFKA_DISKS names a folder");
+    let path = fs::read_dir(disks)
+        .unwrap()
+        .map(|disk| disk.unwrap().path().join(format!("{topic}-0/{:020}.log", 0)))
+        .find(|path| path.exists())
+        .unwrap();
+    let position = fs::read(&path).unwrap().windows(N).position(|bytes| bytes == old).unwrap();
+    File::options().write(true).open(path).unwrap().write_all_at(new, position as u64).unwrap();
 }
 
 /// The records that a `read_committed` consumer sees. `timeout` applies to each fetch.
