@@ -21,6 +21,7 @@ mod recorded_calls;
 pub(crate) mod session;
 mod tutorial;
 mod upgrade;
+mod workers;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

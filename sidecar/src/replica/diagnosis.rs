@@ -273,6 +273,14 @@ pub(super) fn several_workers() -> Trouble {
     trouble(reason::SEVERAL_WORKERS, message.to_owned())
 }
 
+/// A warning, unlike [`several_workers`].
+pub(super) fn workers_share_volume() -> Trouble {
+    let message = "Several worker processes share the snapshot volume, so commands and snapshots may not wait for a \
+                   handler that goes on after its response. Write every change to the volume before responding, and \
+                   keep no state in a worker's memory. Or run one worker, for example with --workers 1.";
+    trouble(reason::PRE_FORK_SERVER, message.to_owned())
+}
+
 /// `request` is what the handler handles.
 pub(super) fn handler_overdue(request: &str, after: Duration) -> Trouble {
     let message = format!(

@@ -55,12 +55,26 @@ impl Monitor {
                 Ok(()) if is_contested => checks.health = Some(Err(diagnosis::several_workers())),
                 health => checks.health = Some(health.map_err(|unhealthy| diagnosis::unhealthy(&unhealthy))),
             });
+            self.check_workers();
             let is_stale = end.lock().reported_at.is_some_and(|at| at.elapsed() >= HEAD_REFRESH_AFTER);
             if is_stale && let Ok(head) = log.head().await {
                 end.update(|end| end.set(head));
             }
             tokio::time::sleep(TICK).await;
         }
+    }
+
+    /// Warns for as long as several workers share the snapshot volume.
+    fn check_workers(&self) {
+        let is_shared = self.state.worker.get().is_some_and(Worker::shares_volume);
+        if is_shared == self.checks.lock().workers.is_some() {
+            return;
+        }
+        let warning = is_shared.then(diagnosis::workers_share_volume);
+        if let Some(warning) = &warning {
+            tracing::warn!(reason = warning.reason, "{}", warning.message);
+        }
+        self.checks.update(|checks| checks.workers = warning);
     }
 
     /// Reports on the command that is held, or else blocks the replica.

@@ -14,7 +14,7 @@ use super::{problems, save, send, start, state_hashes, wait_state_changed};
 const HEADING: &str = "## Example: a Python model server";
 const SAMPLE: &str = r#"{"customer": "a", "features": {"late": 1}, "label": 1}"#;
 
-fn python_tools() -> Result<std::path::PathBuf> {
+pub(super) fn python_tools() -> Result<std::path::PathBuf> {
     let parts = Parts::locate()?;
     parts.ensure_python_tools(&Progress::new())?;
     Ok(parts.python_tools)
@@ -23,8 +23,9 @@ fn python_tools() -> Result<std::path::PathBuf> {
 /// Runs the example with `options` for `decree dev`.
 fn serve(directory: &Path, options: &[&str]) -> Result<Session> {
     save(directory, HEADING, "python")?;
-    let path = format!("PYTHONPATH={}:{}", python_tools()?.display(), directory.display());
-    let command = ["--", "env", &path, "python3", "-m", "gunicorn", "--workers=1", "--threads=4"];
+    let path = format!("{}:{}", python_tools()?.display(), directory.display());
+    let script = format!(r#"PYTHONPATH="$PYTHONPATH:{path}" exec python3 -m gunicorn "$@""#);
+    let command = ["--", "sh", "-c", &script, "sh", "--workers=1", "--threads=4"];
     start(directory, &[options, &command, &["--bind=127.0.0.1:{port}", "app:application"]].concat())
 }
 
@@ -77,6 +78,30 @@ fn gunicorn_without_a_state_check_gets_a_warning() -> Result<()> {
     session.write("POST", "/train", "first", SAMPLE)?;
     let found = problems(&session.agents()?[0])?;
     ensure!(found == ["PreForkServer"], "{found:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs gunicorn: cargo verify"]
+fn generator_5_ends_the_warning_that_older_commands_raise() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let manifest = directory.path().join("engine.json").display().to_string();
+    for (generator, expected) in [(4, &["PreForkServer"][..]), (5, &[])] {
+        let engine = serde_json::json!({
+            "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "model"},
+            "spec": {"consensusGroup": {"name": "model"}, "agents": [{
+                "class": "app",
+                "app": {"port": 8000, "deterministic": {"runtime": "Python", "generator": generator}},
+                "replicate": {"rules": [{"methods": ["POST"], "pathPrefix": "/train"}]},
+            }]},
+        });
+        std::fs::write(&manifest, engine.to_string())?;
+        let session = serve(directory.path(), &["--agents=1", "-f", &manifest])?;
+        session.write("POST", "/train", &generator.to_string(), SAMPLE)?;
+        until("the generator's warnings", || {
+            Ok((problems(&session.agents()?[0])? == expected).then_some(()))
+        })?;
+    }
     Ok(())
 }
 

@@ -27,8 +27,6 @@ use crate::replica::ports::observer::{Observer, Reset};
 use crate::replica::status::Findings;
 use crate::replica::status::publisher::Writer;
 
-/// With this interval, a volume is also checked under load.
-const CONTINUOUS_INTERVAL_MS: u64 = 1000;
 /// After reading a volume, an idle agent pauses this many times as long, so that few commands wait for a check.
 const FILE_PAUSE_FACTOR: u32 = 100;
 const CONTINUOUS_PAUSE_FACTOR: u32 = 2;
@@ -75,6 +73,11 @@ impl Observer for StateChecks {
             && !has_process_check(applied.entry.settings_after())
         {
             self.findings.update(|findings| findings.warn(diagnosis::pre_fork_server(server)));
+        }
+        if has_process_check(applied.entry.settings_after())
+            && self.findings.lock().has_warning(reason::PRE_FORK_SERVER)
+        {
+            self.findings.update(|findings| findings.clear_warning(reason::PRE_FORK_SERVER));
         }
         Ok(())
     }
@@ -132,7 +135,7 @@ impl StateChecks {
 
     /// The interval between the checks that interrupt commands, if there are any.
     pub(crate) fn interval_under_load_ms(&self) -> Option<u64> {
-        self.interval_ms().filter(|interval| *interval == CONTINUOUS_INTERVAL_MS || !self.compares_files())
+        self.checker.as_ref().filter(|checker| checker.runs_under_load())?.interval_ms()
     }
 
     /// Makes the next idle check wait for a whole interval.

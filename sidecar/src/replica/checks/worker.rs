@@ -29,6 +29,8 @@ pub(crate) enum Occasion {
 }
 
 /// Returns once the handlers of all commands have ended. No command may be in flight.
+///
+/// If several workers share a volume, this covers only the one that receives the probe.
 pub(crate) async fn wait_for_handlers(
     context: &Context,
     dispatcher: &mut Dispatcher,
@@ -84,7 +86,7 @@ async fn probe(
     dispatcher.disconnect().await;
     let _busy = context.state.traffic.track();
     let running = match context.state.check_worker(worker, &instance, limit).await {
-        Ok(Serving::One(running)) => running,
+        Ok(Serving::Intact(running)) => running,
         Ok(Serving::Several) => return Err("the application has several worker processes".into()),
         Ok(Serving::Replaced) => return Err(diagnosis::WORKER_REPLACED.into()),
         Err(unhealthy) => return Err(unhealthy.message()),

@@ -56,7 +56,7 @@ impl Lane {
         let limit = PROBE_TIMEOUT.max(self.app.overdue_after());
         let checking = self.state.check_worker(worker, &instance, limit);
         let trouble = match stop.run_until_cancelled(checking).await.ok_or(Halt::Stopped)? {
-            Ok(Serving::One(_)) => {
+            Ok(Serving::Intact(_)) => {
                 return Ok(self.connect(stop).await?.filter(|connected| *connected == instance));
             }
             Ok(Serving::Replaced) => return Err(Halt::StateUnknown),
@@ -90,7 +90,7 @@ impl Lane {
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
         match (refusal, self.state.worker.get()) {
-            (Refusal::OtherProcess, Some(worker)) => worker.suspect(),
+            (Refusal::OtherProcess(process), Some(worker)) => worker.note_refusal(process),
             (Refusal::Handlers(blocking), Some(worker)) => {
                 let limit = self.app.overdue_after();
                 let overdue = worker.handlers.lock().overdue(&blocking, limit);

@@ -3,6 +3,10 @@
 //! A server can replace its worker process, or run several, behind one listening socket. Each command and each read
 //! therefore names the process that must receive it, and the hook of any other refuses it. A probe then shows what has
 //! happened. A replaced worker needs a restart of its container, because its predecessor may have left files behind.
+//!
+//! State in a snapshot volume belongs to no process, so its workers may be replaced, and several may serve. A hook knows
+//! only the handlers of its own process, however. Commands name a process until a second one is found, so that the
+//! agent can warn of that.
 
 use std::fs;
 use std::time::Duration;
@@ -22,15 +26,18 @@ use crate::replica::ports::hook::HookAccess;
 
 /// The probes with which a new worker is told from one of several.
 const SURVEY_PROBES: usize = 4;
-/// Interval between the probes of an idle application, and that of one with several workers.
+/// Interval between the probes of an idle application, and that of one whose workers are refused.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const CONTESTED_INTERVAL: Duration = Duration::from_secs(2);
+/// Takes the place of the process in a command that every worker accepts.
+const ANY_PROCESS: &str = "-";
 
 /// What serves an instance's requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Serving {
-    /// One process, which has the state and runs the handlers with these labels.
-    One(Vec<String>),
+    /// Every process that serves has the state. The one that was probed runs the handlers with these labels.
+    Intact(Vec<String>),
+    /// Several processes, each with its own state.
     Several,
     /// The process that had the state has ended.
     Replaced,
@@ -54,7 +61,7 @@ struct Known {
     read_header: Option<HeaderValue>,
     /// The instance that may receive commands without another probe.
     verified: Option<InstanceId>,
-    /// When a probe or a command last went to it.
+    /// When a probe, or a command that names a process, last went to it.
     asked_at: Option<Instant>,
     is_replaced: bool,
     /// A second process that has served requests, and may still run.
@@ -86,8 +93,14 @@ impl Worker {
         self.known.lock().verified.as_ref() == Some(instance)
     }
 
+    /// Whether several processes serve, each with its own state.
     pub(crate) fn is_contested(&self) -> bool {
-        self.known.lock().rival.is_some()
+        !self.access.has_volume && self.known.lock().rival.is_some()
+    }
+
+    /// Whether several processes serve from one snapshot volume.
+    pub(crate) fn shares_volume(&self) -> bool {
+        self.access.has_volume && self.known.lock().rival.is_some()
     }
 
     /// Whether `instance` has replaced the process that held its state.
@@ -96,7 +109,7 @@ impl Worker {
         known.is_replaced && known.process_of(instance).is_some()
     }
 
-    /// Whether an idle replica should [`check`](Self::check) now.
+    /// Whether the replica should [`check`](Self::check) now.
     pub(crate) fn is_due(&self, instance: &InstanceId) -> bool {
         let known = self.known.lock();
         let is_verified = known.verified.as_ref() == Some(instance);
@@ -112,6 +125,16 @@ impl Worker {
         }
     }
 
+    /// `process` has refused a command that named another one.
+    pub(crate) fn note_refusal(&self, process: String) {
+        if self.access.has_volume {
+            // The refusal proves that both run. A probe might reach only the named one, again and again.
+            self.known.lock().rival = Some(process);
+        } else {
+            self.suspect();
+        }
+    }
+
     pub(crate) fn read_header(&self, instance: &InstanceId) -> Option<HeaderValue> {
         let known = self.known.lock();
         known.process_of(instance).and(known.read_header.clone())
@@ -119,6 +142,9 @@ impl Worker {
 
     /// Makes the hook check the next delivery of `position`. `handler` has the fields that follow the process.
     pub(crate) fn guard(&self, instance: &InstanceId, position: Position, handler: &str) {
+        if self.shares_volume() {
+            return self.access.hook.guard(position, format!(" {ANY_PROCESS} {handler}"));
+        }
         let mut known = self.known.lock();
         known.asked_at = Some(Instant::now());
         let Some(process) = known.process_of(instance) else { return };
@@ -163,18 +189,21 @@ impl Worker {
             self.bind(Binding { instance: instance.clone(), process: report.process.clone() })?;
         }
         let (report, rival) = found.unwrap_or_default();
+        let is_contested = rival.is_some() && !self.access.has_volume;
         let mut known = self.known.lock();
         known.is_replaced = is_replaced;
-        known.verified = (!is_replaced && rival.is_none()).then(|| instance.clone());
+        known.verified = (!is_replaced && !is_contested).then(|| instance.clone());
         known.rival = rival;
-        Ok(match known.rival {
-            _ if is_replaced => Serving::Replaced,
-            Some(_) => Serving::Several,
-            None => Serving::One(report.running),
+        Ok(if is_replaced {
+            Serving::Replaced
+        } else if is_contested {
+            Serving::Several
+        } else {
+            Serving::Intact(report.running)
         })
     }
 
-    /// The report of the `expected` process, and any rival that still runs. `None` if that process has ended.
+    /// A report that names the `expected` process, and any rival that still runs. `None` if that process has ended.
     async fn confirm(
         &self,
         expected: &str,
@@ -183,7 +212,7 @@ impl Worker {
     ) -> Result<Option<(Report, Option<String>)>, HealthError> {
         let Some(report) = self.access.hook.probe(Some(expected), limit).await? else { return Ok(None) };
         if report.process != expected {
-            let own = Report { process: expected.to_owned(), ..Report::default() };
+            let own = Report { process: expected.to_owned(), running: report.running, ..Report::default() };
             return Ok(report.is_other_running.then_some((own, Some(report.process))));
         }
         let Some(rival) = rival else { return Ok(Some((report, None))) };
@@ -303,14 +332,14 @@ mod tests {
         InstanceId { boot: "b".into(), listeners: BTreeSet::from([socket]) }
     }
 
-    const ONE: Serving = Serving::One(Vec::new());
+    const INTACT: Serving = Serving::Intact(Vec::new());
 
     #[tokio::test]
     async fn a_worker_with_state_that_is_replaced_is_lost_even_while_the_sidecar_is_down() {
         let pod = Pod::new(false);
         let worker = pod.start_sidecar();
-        assert_eq!(pod.check(&worker, 1, &["a"], false).await, ONE);
-        assert_eq!(pod.check(&worker, 1, &["b"], false).await, ONE, "it had no state");
+        assert_eq!(pod.check(&worker, 1, &["a"], false).await, INTACT);
+        assert_eq!(pod.check(&worker, 1, &["b"], false).await, INTACT, "it had no state");
         assert_eq!(pod.guard(&worker, 1), " b - * 0");
 
         let worker = pod.start_sidecar();
@@ -318,7 +347,7 @@ mod tests {
         assert_eq!(pod.check(&worker, 1, &["c"], true).await, Serving::Replaced);
         assert!(worker.has_lost(&instance(1)) && !worker.is_verified(&instance(1)));
 
-        assert_eq!(pod.check(&worker, 2, &["d"], false).await, ONE);
+        assert_eq!(pod.check(&worker, 2, &["d"], false).await, INTACT);
         assert!(!worker.has_lost(&instance(2)) && worker.is_verified(&instance(2)));
     }
 
@@ -326,25 +355,54 @@ mod tests {
     async fn a_volume_outlives_its_worker() {
         let pod = Pod::new(true);
         let worker = pod.start_sidecar();
-        assert_eq!(pod.check(&worker, 1, &["a"], false).await, ONE);
-        assert_eq!(pod.check(&worker, 1, &["b"], true).await, ONE);
+        assert_eq!(pod.check(&worker, 1, &["a"], false).await, INTACT);
+        assert_eq!(pod.check(&worker, 1, &["b"], true).await, INTACT);
         assert_eq!(pod.guard(&worker, 1), " ~b - * 0");
         assert_eq!(worker.read_header(&instance(1)), None);
     }
 
     #[tokio::test]
     async fn several_workers_are_refused_until_only_the_one_with_the_state_remains() {
-        for has_volume in [false, true] {
-            let pod = Pod::new(has_volume);
-            let worker = pod.start_sidecar();
-            assert_eq!(pod.check(&worker, 1, &["a", "b"], false).await, Serving::Several);
+        let pod = Pod::new(false);
+        let worker = pod.start_sidecar();
+        assert_eq!(pod.check(&worker, 1, &["a", "b"], false).await, Serving::Several);
 
-            assert_eq!(pod.check(&worker, 2, &["c"], false).await, ONE);
-            for processes in [["c", "d"], ["d", "c"]] {
-                assert_eq!(pod.check(&worker, 2, &processes, true).await, Serving::Several);
-                assert!(worker.is_contested() && !worker.is_verified(&instance(2)));
-            }
-            assert_eq!(pod.check(&worker, 2, &["c"], true).await, ONE);
+        assert_eq!(pod.check(&worker, 2, &["c"], false).await, INTACT);
+        for processes in [["c", "d"], ["d", "c"]] {
+            assert_eq!(pod.check(&worker, 2, &processes, true).await, Serving::Several);
+            assert!(worker.is_contested() && !worker.shares_volume() && !worker.is_verified(&instance(2)));
         }
+        assert_eq!(pod.check(&worker, 2, &["c"], true).await, INTACT);
+    }
+
+    #[tokio::test]
+    async fn workers_share_a_volume_until_any_one_of_them_remains() {
+        for survivor in ["a", "b", "c"] {
+            let pod = Pod::new(true);
+            let worker = pod.start_sidecar();
+            for processes in [["a", "b"], ["b", "a"], ["a", "c"], ["c", "b"]] {
+                assert_eq!(pod.check(&worker, 1, &processes, true).await, INTACT);
+                assert!(worker.shares_volume() && worker.is_verified(&instance(1)) && !worker.is_contested());
+                assert_eq!(pod.guard(&worker, 1), " - - * 0");
+            }
+            assert_eq!(pod.check(&worker, 1, &[survivor], true).await, INTACT);
+            assert!(!worker.shares_volume());
+            assert_eq!(pod.guard(&worker, 1), format!(" ~{survivor} - * 0"));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_reveals_a_shared_volume_and_commands_do_not_postpone_the_next_probe() {
+        let pod = Pod::new(true);
+        assert_eq!(pod.check(&pod.start_sidecar(), 1, &["a"], false).await, INTACT);
+        let worker = pod.start_sidecar();
+        assert_eq!(pod.check(&worker, 1, &["b", "a"], true).await, INTACT);
+        assert_eq!(pod.guard(&worker, 1), " ~a - * 0", "the probe reached the stored process");
+
+        worker.note_refusal("b".into());
+        assert!(worker.shares_volume() && worker.is_verified(&instance(1)) && !worker.is_due(&instance(1)));
+        tokio::time::advance(IDLE_INTERVAL).await;
+        assert_eq!(pod.guard(&worker, 1), " - - * 0");
+        assert!(worker.is_due(&instance(1)));
     }
 }

@@ -11,7 +11,7 @@ const OTHER: &str = "decree-hook-other";
 const REFUSED: &str = "decree-hook-refused";
 
 /// The details of a [`DeliveryError::NotConnected`] that stand for a [`Refusal`], because that enum cannot gain a variant.
-const OTHER_PROCESS: &str = "another process received it";
+const PROCESS_PREFIX: &str = "another process received it: ";
 const HANDLERS_PREFIX: &str = "earlier handlers are running: ";
 
 /// The response to a probe.
@@ -40,7 +40,8 @@ impl Report {
 /// Why the hook has kept a request from the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    OtherProcess,
+    /// This process received it, and is not the one that it named.
+    OtherProcess(String),
     /// The handlers with these labels block the command.
     Handlers(Vec<String>),
 }
@@ -57,7 +58,7 @@ impl Refusal {
             b"handler" => {
                 format!("{HANDLERS_PREFIX}{}", String::from_utf8_lossy(value(RUNNING).unwrap_or_default()))
             }
-            _ => OTHER_PROCESS.into(),
+            _ => format!("{PROCESS_PREFIX}{}", String::from_utf8_lossy(value(PROCESS).unwrap_or_default())),
         }))
     }
 
@@ -65,7 +66,7 @@ impl Refusal {
         let DeliveryError::NotConnected(detail) = error else { return None };
         match detail.strip_prefix(HANDLERS_PREFIX) {
             Some(running) => Some(Self::Handlers(labels(running))),
-            None => (detail == OTHER_PROCESS).then_some(Self::OtherProcess),
+            None => detail.strip_prefix(PROCESS_PREFIX).map(|process| Self::OtherProcess(process.into())),
         }
     }
 }
