@@ -11,6 +11,7 @@ mod log;
 mod mirror;
 mod mirror_kafka;
 mod network;
+mod openraft_guards;
 mod pipelining;
 mod recover;
 mod slow_disk;

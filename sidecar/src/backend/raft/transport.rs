@@ -4,6 +4,7 @@ pub mod addresses;
 mod channel;
 mod endpoint;
 pub mod handler;
+mod heartbeat;
 pub mod http;
 pub mod network;
 pub mod piggyback;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
 use crate::backend::raft::types::{AppendRequest, AppendResponse, Member, MemberId};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     pub(super) incarnation: String,
     pub(super) from: MemberId,

@@ -8,7 +8,7 @@ use crate::backend::raft::membership::leave;
 use crate::backend::raft::node::{Leader, RaftNode};
 use crate::backend::raft::read_index;
 use crate::backend::raft::sequencer::Sequencer;
-use crate::backend::raft::types::{Snapshot, SnapshotMeta, Vote};
+use crate::backend::raft::types::{AppendRequest, LogId, Snapshot, SnapshotMeta, Vote};
 
 /// Maximum number of records per forwarded batch. Each one stays in memory until it is committed.
 const MAX_RECORDS: usize = 4096;
@@ -60,6 +60,7 @@ impl RpcHandler {
             RpcRequest::Vote(message) => RpcResponse::Vote(raft.vote(message).await.map_err(ended)?),
             RpcRequest::PreVote(message) => RpcResponse::Vote(raft.pre_vote(message).await.map_err(ended)?),
             RpcRequest::Append(message) => {
+                validate(&message)?;
                 if !message.entries.is_empty() {
                     self.node.room.for_entries().map_err(Error::Refused)?;
                 }
@@ -93,9 +94,40 @@ impl RpcHandler {
     }
 
     async fn install(&self, vote: Vote, meta: SnapshotMeta) -> Result<RpcResponse, Error> {
+        if let Some(last) = meta.last_log_id {
+            self.prepare_for_snapshot(vote, last).await?;
+        }
         let installed = self.node.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: () }).await;
         installed.map(RpcResponse::Snapshot).map_err(ended)
     }
+
+    /// Waits for pending writes. If the log has the snapshot's `last` entry, commits it, so that nothing is installed.
+    ///
+    /// Otherwise openraft acknowledges a snapshot of committed entries before they are durable. And after it installs one
+    /// that ends inside the log, it applies the rest of the log only once a new entry arrives.
+    async fn prepare_for_snapshot(&self, vote: Vote, last: LogId) -> Result<(), Error> {
+        let stored =
+            self.node.store.read(last.index()..last.index().saturating_add(1), 0).await.map_err(ended)?;
+        let matching = stored.first().map(|entry| entry.log_id).filter(|id| *id == last);
+        let heartbeat =
+            AppendRequest { vote, prev_log_id: matching, entries: Vec::new(), leader_commit: matching };
+        // If the vote is outdated, the installation rejects it too.
+        self.node.raft.append_entries(heartbeat).await.map(drop).map_err(ended)
+    }
+}
+
+/// Refuses the appends that an outdated replication task of openraft can produce, and that a follower would accept.
+fn validate(request: &AppendRequest) -> Result<(), Error> {
+    // The leader purged the entries that the task was reading.
+    let expected = request.prev_log_id.map_or(0, |previous| previous.index().saturating_add(1));
+    if request.entries.first().is_some_and(|first| first.log_id.index() != expected) {
+        return Err(Error::Refused(format!("the appended entries do not start at index {expected}")));
+    }
+    // The leader was elected again, and may have replaced the entries of this term.
+    if request.leader_commit.is_some_and(|commit| commit.leader_id.term > request.vote.leader_id.term) {
+        return Err(Error::Refused("the commit index is from a later term than the request".into()));
+    }
+    Ok(())
 }
 
 /// Maps an openraft shutdown error. The request may already have taken effect.

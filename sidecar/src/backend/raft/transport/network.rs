@@ -12,6 +12,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::channel::Channel;
 use super::endpoint::Endpoint;
+use super::heartbeat::HeartbeatSender;
 use super::pipeline;
 use super::rpc::{Error, RaftTransport, RpcRequest, RpcResponse};
 use crate::backend::raft::types::{
@@ -38,13 +39,22 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
         let Self { incarnation, from, ask: transport, patience: append_timeout } = self.clone();
-        MemberClient(Endpoint { incarnation, from, to, member: member.clone(), transport, append_timeout })
+        let endpoint = Endpoint { incarnation, from, to, member: member.clone(), transport, append_timeout };
+        MemberClient { endpoint, heartbeats: None }
+    }
+
+    async fn new_heartbeat_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
+        MemberClient { heartbeats: Some(HeartbeatSender::default()), ..self.new_client(to, member).await }
     }
 }
 
 /// The RPC client for one member.
 #[derive(Debug)]
-pub struct MemberClient(Endpoint);
+pub struct MemberClient {
+    endpoint: Endpoint,
+    /// Set if this client carries only heartbeats.
+    heartbeats: Option<HeartbeatSender>,
+}
 
 type RpcFailure = RPCError<TypeConfig>;
 
@@ -67,7 +77,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: AppendRequest,
         option: RPCOption,
     ) -> Result<AppendResponse, RpcFailure> {
-        Ok(self.0.append(request, option.hard_ttl()).await?)
+        Ok(self.endpoint.append(request, option.hard_ttl()).await?)
     }
 
     fn stream_append<'s, S>(
@@ -78,12 +88,21 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let responses = pipeline::responses(requests, Channel::new(&self.0, option.hard_ttl()));
-        Box::pin(async { Ok(responses.err_into().boxed()) })
+        let endpoint = &self.endpoint;
+        let responses = match &self.heartbeats {
+            Some(heartbeats) => requests
+                .then(move |request| heartbeats.send(endpoint, request, option.clone()))
+                .err_into()
+                .boxed(),
+            None => {
+                pipeline::responses(requests, Channel::new(endpoint, option.hard_ttl())).err_into().boxed()
+            }
+        };
+        Box::pin(async { Ok(responses) })
     }
 
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcFailure> {
-        match self.0.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
+        match self.endpoint.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -94,7 +113,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse, RpcFailure> {
-        match self.0.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
+        match self.endpoint.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -107,7 +126,8 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        let call = self.0.call(RpcRequest::Snapshot(vote, snapshot.meta), self.0.append_timeout);
+        let call =
+            self.endpoint.call(RpcRequest::Snapshot(vote, snapshot.meta), self.endpoint.append_timeout);
         let response = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),
@@ -124,7 +144,7 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         request: TransferRequest,
         option: RPCOption,
     ) -> Result<TransferResponse, RpcFailure> {
-        match self.0.call(RpcRequest::Transfer(request), option.hard_ttl()).await? {
+        match self.endpoint.call(RpcRequest::Transfer(request), option.hard_ttl()).await? {
             RpcResponse::Transfer(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }
