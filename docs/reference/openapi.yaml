@@ -537,7 +537,7 @@ components:
         | 421 `misdirected` | The header `decree-forwarded` is not for this class. |
         | 422 `void` | The command was committed, but this class does not apply it. |
         | 422 `skipped` | Fix the poison command's cause, then use a new ID. |
-        | 429 `over-quota` | A [concurrency limit](limits.md#concurrency) or the [quota](../how-to/quotas.md) was reached. |
+        | 429 `over-quota` | The application is [overloaded](../how-to/quotas.md), or a quota or a [concurrency limit](limits.md#concurrency) was reached. This attempt added nothing to the log. |
         | 501 `upgrade-not-supported`, `transfer-coding-not-supported` | The request is [unsupported](limits.md#unsupported-requests). |
         | 502 `authorization-failed` | The endpoint or the issuer's keys are unavailable. Nothing was ordered. |
         | 502 `application-broke-off`, 504 `application-late` | The application dropped or did not answer a forwarded request. |
@@ -977,7 +977,7 @@ components:
         | `group` | Raft backend: this `member`, and its view of `incarnation`, `role`, `leader`, `term`, `committed` and `members`. |
         | `group.first` | Raft index of the first entry that this member has not purged. |
         | `group.published`, `.ingested` | Leader only: progress on the decisions and proposals topics. |
-        | `proposals` | `outstanding` commands and their `limit`. `unrecorded` is set while the log lacks the status of a command that this agent has just acknowledged. |
+        | `proposals` | `outstanding` commands, their `limit`, and how many of them are `queued` before the log. `unrecorded` is set while the log lacks the status of a command that this agent has just acknowledged. |
         | `heartbeats` | `sequence` of the last accepted heartbeat, and the error (`trouble`) if the latest one failed. |
         | `events` | Whether this agent is the `emitter`, the first position that is not emitted (`cursor`), and the `pending` and `emitted` counts. |
         | `subscriptions` | For each subscription from this class: its `name`, the counts `events`, `backlog`, `refused` and `resent`, the `lastRefusal`, the event with a `tentativeRefusal`, the annotation's `lastRequest`, any `problem` and its `nextEvent`, and whether it is `stopped`, the backlog is `full`, this agent is the `sender`, and the log has its events (`drained`). |

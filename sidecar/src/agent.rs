@@ -294,6 +294,7 @@ impl Agent {
             troubles.extend(self.0.features.traffic.trouble(&rules));
             troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));
         }
+        troubles.extend(self.engine().and_then(|engine| engine.proposer.overload_warning()));
         troubles
     }
 

@@ -3,9 +3,11 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use decree_wire::command::{Command, Fingerprint, Identity, engine_source};
+use decree_wire::document::extensions::Overload;
 use decree_wire::heartbeat::{State, Trouble, reason};
 use decree_wire::position::{EngineName, Position};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -17,6 +19,7 @@ use crate::app::http::live::{LiveBody, LiveResponse, LiveResponses};
 use crate::log::{self, Log, NewEntry};
 use crate::replica::ports::backpressure::Queues;
 use crate::replica::{self, KnownCommand, Progress, Resolution};
+use crate::telemetry::metrics::queue::Refusal;
 use crate::telemetry::metrics::{Metrics, ProposalResult};
 use crate::telemetry::trace::{Span, Tracing};
 
@@ -26,6 +29,7 @@ mod enrich;
 mod error;
 mod linger;
 mod pending;
+mod queue;
 mod rate_limit;
 mod retry;
 mod spans;
@@ -38,12 +42,18 @@ pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
 use linger::Linger;
 use pending::{PendingCommands, PendingKey};
+use queue::{Queue, Stage, Ticket};
 pub(crate) use rate_limit::RateLimit;
 use retry::Retry;
 pub(crate) use write_gate::WriteGate;
+use write_gate::WritePermit;
 
 /// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
+/// Further pending proposals, only for idle keys and for requests that bypass the queue.
+const RESERVED_PENDING: usize = 64;
+/// Where a command that is not ordered yet stands in relation to recorded calls.
+const AFTER_ALL: Position = Position(u64::MAX);
 /// Maximum number of pending proposals that are being enriched, so that slow upstreams leave room for others.
 const MAX_ENRICHING: usize = MAX_PENDING / 2;
 /// Maximum payload size, unless the class sets `replicate.maxBodySize`.
@@ -106,6 +116,8 @@ pub(crate) struct Proxied {
     pub(crate) is_retry: bool,
     /// The client has not said how long it waits.
     pub(crate) has_default_wait: bool,
+    /// The request holds memory that is reserved for those that do not wait in the queue.
+    pub(crate) uses_reserve: bool,
 }
 
 /// The state of a command as known to this agent.
@@ -131,7 +143,7 @@ pub struct Proposer {
     replica: replica::Handle,
     progress: watch::Receiver<Progress>,
     metrics: Metrics,
-    slots: Semaphore,
+    permits: Semaphore,
     enriching: Semaphore,
     /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
     cancel_waits: CancellationToken,
@@ -143,6 +155,10 @@ pub struct Proposer {
     live_responses: LiveResponses,
     gate: WriteGate,
     renewals: Renewals,
+    queue: Queue,
+    overload: watch::Receiver<Overload>,
+    /// The position after this agent's latest command. The replica learns the log's end later.
+    appended_end: AtomicU64,
 }
 
 impl Proposer {
@@ -163,9 +179,12 @@ impl Proposer {
             version,
             log,
             progress: replica.progress(),
+            queue: Queue::new(1, replica.clone(), metrics.clone(), cancel_waits.clone()),
+            overload: watch::Sender::default().subscribe(),
+            appended_end: AtomicU64::new(0),
             replica,
             metrics,
-            slots: Semaphore::new(MAX_PENDING),
+            permits: Semaphore::new(MAX_PENDING + RESERVED_PENDING),
             enriching: Semaphore::new(MAX_ENRICHING),
             cancel_waits,
             pending: PendingCommands::default(),
@@ -204,10 +223,25 @@ impl Proposer {
         Self { renewals, ..self }
     }
 
+    /// Sets the queue's settings, and the maximum number of commands in a delivery.
+    pub(crate) fn with_queue(self, overload: watch::Receiver<Overload>, batch: usize) -> Self {
+        let queue = Queue::new(batch, self.replica.clone(), self.metrics.clone(), self.cancel_waits.clone());
+        Self { queue, overload, ..self }
+    }
+
+    /// The number of pending proposals that wait in the queue.
+    pub(crate) fn queued(&self) -> usize {
+        self.queue.waiting()
+    }
+
+    pub(crate) fn overload_warning(&self) -> Option<Trouble> {
+        self.queue.warning()
+    }
+
     /// The number of pending proposals.
     #[must_use]
     pub fn outstanding(&self) -> usize {
-        MAX_PENDING - self.slots.available_permits()
+        MAX_PENDING + RESERVED_PENDING - self.permits.available_permits()
     }
 
     /// Proposes a command. Fills in the id and source if they are missing, and sets the head and version.
@@ -235,12 +269,16 @@ impl Proposer {
         let started = Instant::now();
         let mut span = spans::start(&self.tracing, &mut command);
         let retry = Retry::of(&command);
+        let mut ticket = None;
         let mut result = match command.payload.len() {
             size if size > limit => Err(Error::TooLarge(format!("{size} bytes exceed the limit of {limit}"))),
-            _ => match self.submit(command, wait, span.as_ref(), proxied, enrich).await {
+            _ => match self.submit(command, wait, span.as_ref(), proxied, enrich, &mut ticket).await {
                 Ok(response) => Ok(response),
                 Err(Failure::Proposal(error)) => Err(error),
                 Err(failure @ Failure::Enrichment(_)) => {
+                    if let Some(ticket) = ticket {
+                        ticket.finish(None);
+                    }
                     self.metrics.record_proposal(ProposalResult::Refused, started.elapsed());
                     if let Some(span) = &mut span {
                         span.fail(&"the command could not be enriched");
@@ -249,6 +287,9 @@ impl Proposer {
                 }
             },
         };
+        if let Some(ticket) = ticket {
+            ticket.finish(result.as_ref().err());
+        }
         if let Some(retry) = retry {
             result = self.resolve_retry(&retry, result).await;
         }
@@ -263,6 +304,7 @@ impl Proposer {
         Ok(result?)
     }
 
+    /// Sets `ticket` if the command passes through the queue.
     async fn submit<E: Send>(
         &self,
         mut command: Command,
@@ -270,10 +312,11 @@ impl Proposer {
         span: Option<&Span>,
         proxied: &mut Proxied,
         enrich: Option<&mut dyn Enrich<Error = E>>,
+        ticket: &mut Option<Ticket>,
     ) -> Result<ProposalResponse, Failure<E>> {
         let mut deadline = Instant::now() + wait.limit();
-        let _slot =
-            self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
+        let _permit = self.permits.try_acquire().map_err(|_| self.queue.refuse(Refusal::Full))?;
+        proxied.uses_reserve |= self.outstanding() > MAX_PENDING;
         if let Wait::Applied(_) = wait
             && let Some(release) = self.linger.release_time(self.backlog())
             // With keys, a new command need not wait for the backlog.
@@ -305,39 +348,57 @@ impl Proposer {
             });
         }
         self.require_following(deadline).await?;
+        // A retry of a command that this agent has committed but not yet applied needs no second entry.
+        let key = self.pending.key(&identity, &command);
+        let find_ordered =
+            || if has_client_id { self.pending.find_identical(key, self.next()) } else { None };
+        let mut ordered = find_ordered();
+        // Only new entries count, so a client can always fetch the outcome of a retried command.
+        if ordered.is_none() {
+            *ticket = self.admit(&command, wait, deadline, proxied)?;
+        }
+        let mut append_deadline = deadline;
+        if let Some(ticket) = ticket.as_mut().filter(|ticket| ticket.is_queued()) {
+            let until = Deadline::new(deadline, proxied.has_default_wait);
+            append_deadline = Box::pin(self.wait_for_turn(ticket, until)).await?;
+            // Another attempt may have been ordered meanwhile.
+            if has_client_id && let Some(known) = self.look_up(&identity, append_deadline).await? {
+                return Ok(resolve_duplicate(command.fingerprint(), identity.id, known)?);
+            }
+            ordered = find_ordered();
+        }
         let head = self.head();
         command.head = Some(head);
         command.version = Some(self.proposal_version());
-        // A retry of a command that this agent has committed but not yet applied needs no second entry.
-        let key = self.pending.key(&identity, &command);
-        let ordered = match has_client_id {
-            true => self.pending.find_identical(key, self.next()),
-            false => None,
-        };
         let (position, duplicate, retried) = match ordered {
-            Some(position) => (position, true, false),
+            Some(position) => {
+                if let Some(ticket) = ticket.take() {
+                    ticket.finish(None);
+                }
+                (position, true, false)
+            }
             None => {
-                // Only new entries count, so a client can always fetch the outcome of a retried command.
-                let _write = self.gate.enter().map_err(Error::NotFollowing)?;
-                if self.replica.log().is_read_only() {
-                    return Err(Error::NotFollowing(write_gate::read_only()).into());
-                }
-                if let Some(what) = self.queues.refusal() {
-                    return Err(Error::Busy { what }.into());
-                }
-                self.quota.admit(&command)?;
+                let _write = self.begin_write()?;
                 if let Some(enrich) = enrich {
-                    deadline += self.enrich(&mut command, enrich).await?;
+                    let elapsed = Box::pin(self.enrich(&mut command, enrich, ticket.as_mut())).await?;
+                    deadline += elapsed;
+                    append_deadline += elapsed;
                 }
                 if let Some(class) = &self.class {
                     command.set_proposing_class(class.clone());
                 }
                 let span = span.and_then(|span| spans::start_append(span, &mut command));
-                let appended = self.append(command, &identity, key, deadline).await;
+                if let Some(ticket) = ticket {
+                    ticket.advance(Stage::Appending);
+                }
+                let appended = self.append(command, &identity, key, append_deadline).await;
                 if let Some(span) = span {
                     spans::end_append(span, appended.as_ref().map(|(position, _)| *position));
                 }
                 let (position, retried) = appended?;
+                if let Some(ticket) = ticket {
+                    ticket.advance(Stage::Ordered(position));
+                }
                 (position, false, retried)
             }
         };
@@ -363,6 +424,57 @@ impl Proposer {
                 })
             }
         }
+    }
+
+    /// Checks a new command against the limits on arrivals. Returns its ticket, unless it bypasses the queue.
+    fn admit(
+        &self,
+        command: &Command,
+        wait: Wait,
+        deadline: Instant,
+        proxied: &Proxied,
+    ) -> Result<Option<Ticket>, Error> {
+        // A write that would be refused anyway neither waits nor uses the quota.
+        drop(self.begin_write()?);
+        let overload = *self.overload.borrow();
+        if let Wait::Ordered(_) = wait
+            && overload.max_async_backlog.is_some_and(|limit| self.unprocessed_entries() >= limit)
+        {
+            return Err(self.queue.refuse(Refusal::AsyncBacklog));
+        }
+        self.quota.admit(command)?;
+        match wait {
+            Wait::Applied(_) if overload.queue => {
+                self.queue.join(command, deadline, proxied.has_default_wait, proxied.uses_reserve).map(Some)
+            }
+            Wait::Applied(_) if proxied.uses_reserve => Err(self.queue.refuse(Refusal::Full)),
+            Wait::Applied(_) | Wait::Ordered(_) => Ok(None),
+        }
+    }
+
+    /// Waits in the queue. Returns the deadline, which recorded calls may have extended.
+    async fn wait_for_turn(&self, ticket: &mut Ticket, until: Deadline) -> Result<Instant, Error> {
+        ticket.wait(until.passed(AFTER_ALL, &self.renewals)).await?;
+        let deadline = until.current(AFTER_ALL, &self.renewals);
+        // A request that arrived before a rebuild waits through it, as it would in the log.
+        if self.progress.borrow().state != State::Rebuilding {
+            self.require_following(deadline).await?;
+        }
+        Ok(deadline)
+    }
+
+    /// Passes the write gate, unless the engine takes no writes at present.
+    fn begin_write(&self) -> Result<WritePermit<'_>, Error> {
+        let permit = self.gate.enter().map_err(Error::NotFollowing)?;
+        if self.replica.log().is_read_only() {
+            return Err(Error::NotFollowing(write_gate::read_only()));
+        }
+        self.queues.refusal().map_or(Ok(permit), |what| Err(Error::Busy { what }))
+    }
+
+    fn unprocessed_entries(&self) -> u64 {
+        let end = self.head().0.max(self.appended_end.load(Ordering::Relaxed));
+        end.saturating_sub(self.next().0)
     }
 
     /// Waits for the entry at `position`, so that `command` is not enriched and appended again. The position is not
@@ -396,15 +508,23 @@ impl Proposer {
         &self,
         command: &mut Command,
         enrich: &mut dyn Enrich<Error = E>,
+        ticket: Option<&mut Ticket>,
     ) -> Result<Duration, Failure<E>> {
         let busy = Error::Busy { what: "too many commands are waiting for upstreams" };
         let _slot = self.enriching.try_acquire().map_err(|_| busy)?;
         let started = Instant::now();
         let size = command.payload.len();
         let original = command.fingerprint();
-        let enriched = self.cancel_waits.run_until_cancelled(enrich.enrich(command)).await;
+        let enrichment = self.cancel_waits.run_until_cancelled(enrich.enrich(command));
+        let enriched = match &ticket {
+            Some(ticket) => ticket.suspend_during(enrichment).await,
+            None => enrichment.await,
+        };
         enriched.ok_or(Error::Draining)?.map_err(Failure::Enrichment)?;
         command.mark_enriched(original);
+        if let Some(ticket) = ticket {
+            ticket.resume(command);
+        }
         self.quota.charge(command.payload.len().saturating_sub(size));
         // The log has grown meanwhile, and a command whose head is too old is void.
         command.head = Some(self.head());
@@ -544,6 +664,7 @@ impl Proposer {
                 }
                 Ok(Ok(position)) => {
                     self.pending.insert(key, position, self.next());
+                    self.appended_end.store(position.0 + 1, Ordering::Relaxed);
                     return Ok((position, unknown_result.is_some()));
                 }
                 Ok(Err(log::Error::Unknown(why))) => {

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::document::Document;
+use decree_wire::document::extensions::Overload;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::subscription::SubscriptionReport;
@@ -47,6 +48,7 @@ pub(crate) struct Features {
     pub(crate) write_gate: WriteGate,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
+    pub(crate) overload: watch::Sender<Overload>,
     pub(crate) snapshots: Snapshots,
     pub(crate) handover: HandoverSlot,
     pub(crate) traffic: Traffic,
@@ -119,6 +121,7 @@ impl Features {
             import.configure(self.extensions().import);
         }
         self.quota.configure(features.quota.unwrap_or_default());
+        self.overload.send_replace(self.extensions().extensions.overload.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());
         self.webhooks.configure(self.extensions());

@@ -159,6 +159,8 @@ struct Entries {
 #[serde(rename_all = "camelCase")]
 struct Proposals {
     outstanding: usize,
+    /// Those of them that wait to be ordered.
+    queued: usize,
     limit: usize,
     /// The log does not have the status of a command that was just acknowledged yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -218,6 +220,7 @@ pub fn status(agent: &Agent) -> Status {
         resync_obstacle: engine.as_ref().and_then(|engine| resync::obstacle(&engine.replica)),
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
+            queued: engine.proposer.queued(),
             limit: MAX_PENDING,
             unrecorded: engine.replica.history().awaits_history_record(),
         }),

@@ -58,13 +58,15 @@ impl Deadline {
     /// Completes when the client should stop waiting for `command`.
     pub(super) async fn passed(self, command: Position, renewals: &Renewals) {
         sleep_until(self.earliest).await;
-        while let Some(renewed) = renewals.last(command) {
-            let extended = self.latest.min(renewed + DEFAULT_WAIT);
-            if extended <= Instant::now() {
-                break;
-            }
-            sleep_until(extended).await;
+        while self.current(command, renewals) > Instant::now() {
+            sleep_until(self.current(command, renewals)).await;
         }
+    }
+
+    /// The deadline for `command` with the renewals so far.
+    pub(super) fn current(self, command: Position, renewals: &Renewals) -> Instant {
+        let extended = renewals.last(command).map(|renewed| renewed + DEFAULT_WAIT);
+        extended.map_or(self.earliest, |extended| extended.clamp(self.earliest, self.latest))
     }
 }
 

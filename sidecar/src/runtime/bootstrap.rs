@@ -228,6 +228,7 @@ fn open_with(
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
         .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
+        .with_queue(features.overload.subscribe(), class.batch.map_or(1, |batch| batch.max_commands))
         .with_gate(features.write_gate.clone()),
         name,
         port: class.port,

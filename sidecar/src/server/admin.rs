@@ -91,6 +91,8 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
             if let Some(engine) = agent.engine() {
                 register_in_flight(registry, &engine.replica);
                 register_keyless(registry, &engine.replica);
+                let is_overloaded = engine.proposer.overload_warning().is_some();
+                agent.metrics().queue().register(registry, engine.proposer.queued(), is_overloaded);
             }
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);

@@ -24,6 +24,8 @@ use crate::server::problem::Problem;
 
 /// Total size of buffered request bodies, unless two of the largest need more.
 const REQUEST_BUDGET: usize = 12 << 20;
+/// Further bytes for requests that do not wait in the queue before the log, so that a full queue cannot exclude them.
+const REQUEST_RESERVE: usize = 1 << 20;
 /// Total size of buffered response bodies. Must fit the largest retained outcome, 8 MiB.
 const RESPONSE_BUDGET: usize = 12 << 20;
 /// Responses up to this size are not counted, because the connection limit already bounds them.
@@ -38,7 +40,7 @@ pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub struct BodyBudget {
     requests: Arc<Semaphore>,
-    /// The permits that `requests` has in total.
+    /// The permits that `requests` has in total, without the reserve.
     request_budget: Arc<AtomicUsize>,
     responses: Arc<Semaphore>,
 }
@@ -52,6 +54,9 @@ pub(crate) struct BodyLimit {
 }
 
 impl BodyLimit {
+    pub(crate) const DEFAULT: Self =
+        Self { bytes: MAX_PAYLOAD, advice: "send less data, or a reference to it" };
+
     fn exceeded(self) -> Problem {
         Problem::too_large(format!("a command's body is limited to {} bytes; {}", self.bytes, self.advice))
     }
@@ -62,6 +67,8 @@ impl BodyLimit {
 pub struct BufferedRequest {
     /// The body.
     pub bytes: Bytes,
+    /// Whether it fits only into the reserve.
+    pub(crate) uses_reserve: bool,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -77,7 +84,7 @@ impl RequestBody {
     pub(crate) fn into_body(self) -> Body {
         match self {
             Self::Unread(body) => body,
-            Self::Buffered(BufferedRequest { bytes, _permit }) => {
+            Self::Buffered(BufferedRequest { bytes, _permit, .. }) => {
                 Body::from(Bytes::from_owner(Budgeted { bytes, _permit }))
             }
         }
@@ -100,7 +107,11 @@ impl Default for BodyBudget {
     fn default() -> Self {
         let semaphore = |bytes| Arc::new(Semaphore::new(bytes));
         let request_budget = Arc::new(AtomicUsize::new(REQUEST_BUDGET));
-        Self { requests: semaphore(REQUEST_BUDGET), request_budget, responses: semaphore(RESPONSE_BUDGET) }
+        Self {
+            requests: semaphore(REQUEST_BUDGET + REQUEST_RESERVE),
+            request_budget,
+            responses: semaphore(RESPONSE_BUDGET),
+        }
     }
 }
 
@@ -111,14 +122,11 @@ impl BodyBudget {
     /// Returns 413 if the body is too large, 429 if the budget is exhausted, 408 on a timeout, and 400 if the
     /// client aborts.
     pub async fn read(&self, body: Body) -> Result<BufferedRequest, Problem> {
-        self.read_up_to(
-            BodyLimit { bytes: MAX_PAYLOAD, advice: "send less data, or a reference to it" },
-            body,
-        )
-        .await
+        let buffered = self.read_up_to(BodyLimit::DEFAULT, body).await?;
+        if buffered.uses_reserve { Err(request_budget_exceeded()) } else { Ok(buffered) }
     }
 
-    /// Like [`Self::read`], with another size limit.
+    /// Like [`Self::read`], with another size limit. It may use the reserve.
     pub(crate) async fn read_up_to(
         &self,
         limit: BodyLimit,
@@ -149,12 +157,18 @@ impl BodyBudget {
             }
             bytes.extend_from_slice(&data);
         }
-        Ok(BufferedRequest { bytes: bytes.freeze(), _permit: permit })
+        Ok(self.buffered(bytes.freeze(), permit))
+    }
+
+    fn buffered(&self, bytes: Bytes, permit: Option<OwnedSemaphorePermit>) -> BufferedRequest {
+        let uses_reserve = !bytes.is_empty() && self.requests.available_permits() < REQUEST_RESERVE;
+        BufferedRequest { bytes, uses_reserve, _permit: permit }
     }
 
     /// Counts a body that was not read from a client against the budget for requests.
     pub(crate) fn reserve(&self, bytes: Bytes) -> Result<BufferedRequest, Problem> {
-        Ok(BufferedRequest { _permit: Some(self.reserve_request(bytes.len())?), bytes })
+        let permit = self.reserve_request(bytes.len())?;
+        Ok(self.buffered(bytes, Some(permit)))
     }
 
     /// Counts a response against the budget until the client has read it.
@@ -187,10 +201,12 @@ impl BodyBudget {
 
     fn reserve_request(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.requests).try_acquire_many_owned(bytes).map_err(|_| {
-            Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
-        })
+        Arc::clone(&self.requests).try_acquire_many_owned(bytes).map_err(|_| request_budget_exceeded())
     }
+}
+
+fn request_budget_exceeded() -> Problem {
+    Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
 }
 
 /// Splits a response body into chunks of at most [`CHUNK_BYTES`].

@@ -25,6 +25,7 @@ mod kafka_replica;
 mod lag;
 mod log_memory;
 mod malformed_records;
+mod overload;
 mod peers;
 mod process;
 mod proxy;

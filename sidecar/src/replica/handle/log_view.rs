@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::command::Command;
 use decree_wire::key::Key;
 use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
 use tokio::sync::watch;
@@ -30,6 +31,15 @@ impl LogView<'_> {
     /// Whether the class's commands may overlap at the replica's position.
     pub(crate) fn has_keys(&self) -> bool {
         self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())
+    }
+
+    /// The key of a command, and how many commands may overlap, by the settings at the replica's position.
+    pub(crate) fn key_and_concurrency(&self, command: &Command) -> (Option<Key>, usize) {
+        let settings = self.settings();
+        match settings.as_ref().and_then(|settings| settings.class.extensions.concurrency.as_ref()) {
+            Some(concurrency) => (concurrency.key_of(command), concurrency.limit.max(1) as usize),
+            None => (None, 1),
+        }
     }
 
     /// The key of a read, by the settings at the replica's position.

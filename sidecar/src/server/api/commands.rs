@@ -17,6 +17,7 @@ use crate::agent::shutdown;
 use crate::inspect::json;
 use crate::proposal::{self, CommandState, MAX_PAYLOAD, Proxied};
 use crate::replica::Resolution;
+use crate::server::body::BodyLimit;
 use crate::server::enrich::Enricher;
 use crate::server::prefer;
 use crate::server::problem::Problem;
@@ -29,7 +30,7 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     let (parts, body) = request.into_parts();
     require_binary_mode(&parts.headers)?;
     let wait = prefer::wait(&parts.headers);
-    let buffered = state.budget.read(body).await?;
+    let buffered = state.budget.read_up_to(BodyLimit::DEFAULT, body).await?;
     // Draining may have started while the body was read. This agent might never apply a command proposed now.
     state.agent.accepts(shutdown::ProposalListener::Local)?;
     let command = from_http(&parts.headers, buffered.bytes.clone())?;
@@ -37,8 +38,11 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     let mut enricher =
         Enricher::new(&state.agent, &state.budget, &extensions.enrich, &parts.headers, MAX_PAYLOAD);
     let enrich = enricher.as_mut().map(|enricher| enricher as _);
-    let proxied =
-        &mut Proxied { has_default_wait: prefer::has_default_wait(&parts.headers), ..Proxied::default() };
+    let proxied = &mut Proxied {
+        has_default_wait: prefer::has_default_wait(&parts.headers),
+        uses_reserve: buffered.uses_reserve,
+        ..Proxied::default()
+    };
     let response =
         engine.proposer.propose_up_to::<Problem>(MAX_PAYLOAD, command, wait, proxied, enrich).await?;
     state.budget.reserve_response(respond(response)).await

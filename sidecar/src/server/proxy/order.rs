@@ -173,7 +173,9 @@ impl Proxy {
         let committed = parts.extensions.get::<Relayed>().and_then(|relayed| relayed.committed);
         let issuer = Issuer::new(&self.agent, &engine, parts);
         let mut proposal = Box::pin(async move {
-            let mut proxied = Proxied { on_stream, committed, is_retry: false, has_default_wait };
+            let uses_reserve = buffered.uses_reserve;
+            let mut proxied =
+                Proxied { on_stream, committed, is_retry: false, has_default_wait, uses_reserve };
             let enrich = enricher.as_mut().map(|enricher| enricher as _);
             let result =
                 engine.proposer.propose_up_to::<Problem>(limit, command, wait, &mut proxied, enrich).await;

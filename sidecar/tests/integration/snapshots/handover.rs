@@ -1,6 +1,7 @@
 //! Handovers from revision `old` to revision `new`, among three members without S3.
 
 mod disputes;
+mod overload;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};

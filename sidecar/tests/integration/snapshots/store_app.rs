@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
@@ -37,6 +37,8 @@ pub(super) struct AppState {
     pub(super) holds_imports: AtomicBool,
     /// Until it is cleared, an append of `slow` gets no response, and `POST /data/poison` gets 429.
     pub(super) holds_commands: AtomicBool,
+    /// How long each append takes.
+    pub(super) append_delay_ms: AtomicU64,
     /// Delays `GET /state` until it is cleared.
     pub(super) holds_reads: AtomicBool,
     pub(super) reads: AtomicUsize,
@@ -103,6 +105,9 @@ async fn append(State(app): State<Arc<AppState>>, Path(key): Path<String>, body:
     let length = app.update(key, |value| value.push_str(&body));
     if body == "slow" {
         until_cleared(&app.holds_commands).await;
+    }
+    if let delay @ 1.. = app.append_delay_ms.load(SeqCst) {
+        tokio::time::sleep(std::time::Duration::from_millis(delay)).await;
     }
     app.respond(length).await
 }
