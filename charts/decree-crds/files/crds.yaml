@@ -1958,6 +1958,25 @@ spec:
                   rule: '!has(self.admin) || !has(self.admin.sasl) || self.admin.sasl.mechanism != ''PLAIN'' || has(self.admin.tls)'
                 - message: kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.
                   rule: '!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == ''Delete'')'
+              overload:
+                description: What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
+                nullable: true
+                properties:
+                  maxAsyncBacklog:
+                    description: |-
+                      Number of unprocessed log entries at which an agent refuses commands with `Prefer: respond-async`, with 429.
+                      Default: no limit.
+                    format: int64
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  queue:
+                    description: |-
+                      Makes requests wait in the sidecar while the application is busy, and drops those whose clients leave. If false,
+                      every request is ordered at once. Default: true.
+                    nullable: true
+                    type: boolean
+                type: object
               pulsar:
                 description: |-
                   Selects the Pulsar backend: a non-partitioned topic orders the commands and stores the log. Cannot be

@@ -15,6 +15,9 @@ pub struct SpecAdditions {
     /// The classes, in any order. One without additions may be missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentAdditions>,
+    /// What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<Overload>,
 }
 
 impl SpecAdditions {
@@ -32,6 +35,22 @@ impl SpecAdditions {
         }
         &mut self.agents[index]
     }
+}
+
+/// Settings for overload.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Overload {
+    /// Makes requests wait in the sidecar while the application is busy, and drops those whose clients leave. If false,
+    /// every request is ordered at once. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<bool>,
+    /// Number of unprocessed log entries at which an agent refuses commands with `Prefer: respond-async`, with 429.
+    /// Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub max_async_backlog: Option<i64>,
 }
 
 /// Additions to `spec.agents[]`.

@@ -61,6 +61,11 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         import.created_ms = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_millisecond());
     }
     extensions.read_only = object.spec.read_only;
+    if let Some(spec) = &object.spec_additions().overload {
+        let overload = extensions.overload.insert(Default::default());
+        overload.queue = spec.queue.unwrap_or(overload.queue);
+        overload.max_async_backlog = spec.max_async_backlog.and_then(|limit| u64::try_from(limit).ok());
+    }
     extensions.local_api = local_api::render(&object.spec);
     if let Some(snapshots) = &object.spec.snapshots {
         extensions.retain_ms = snapshots.retain.map(milliseconds);
@@ -232,6 +237,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_queue_is_on_unless_the_spec_turns_it_off() {
+        let rendered = |overload| {
+            let spec = json!({"consensusGroup": {"name": "e"}, "agents": [], "overload": overload});
+            let object = json!({"apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {}, "spec": spec});
+            json!(render(&serde_json::from_value(object).unwrap()).overload)
+        };
+        assert_eq!(rendered(json!(null)), json!(null));
+        assert_eq!(rendered(json!({"queue": false})), json!({"queue": false}));
+        assert_eq!(rendered(json!({"maxAsyncBacklog": 9})), json!({"queue": true, "maxAsyncBacklog": 9}));
+    }
 
     #[test]
     fn the_annotation_turns_on_read_your_writes_in_the_classes_with_a_proxy() {

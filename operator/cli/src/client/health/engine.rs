@@ -13,7 +13,7 @@ use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, group_conditions, recovery_offer, refusal_code};
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 46] = [
+const WARNINGS: [&str; 47] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -32,6 +32,7 @@ const WARNINGS: [&str; 46] = [
     "IsolationMissing",
     "LogEphemeral",
     "OtherDisruptionBudget",
+    "Overloaded",
     "Paused",
     "PodsOutdated",
     "PreForkServer",

@@ -17,7 +17,7 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 23] = [
+const FEATURE_TROUBLES: [&str; 24] = [
     reason::APPLICATION_USES_TLS,
     reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
@@ -41,6 +41,7 @@ const FEATURE_TROUBLES: [&str; 23] = [
     reason::UPSTREAM_UNAVAILABLE,
     reason::IMPORT_PENDING,
     reason::IMPORT_FAILED,
+    reason::OVERLOADED,
 ];
 
 /// The status fields and warnings derived from an engine's agents.
@@ -485,6 +486,17 @@ mod tests {
         assert!(summary.alerts[0].message.contains("class two"));
         assert!(summary.alerts[0].message.contains("x has aaaaaaaa, y has b"));
         assert!(summary.alerts[0].message.contains("at or before position 7"));
+    }
+
+    #[test]
+    fn overload_is_a_warning_while_an_agent_reports_it() {
+        let warnings = |troubles| {
+            let view = suspect::example_view([Heartbeat { troubles, ..suspect::example("a") }]);
+            agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts
+        };
+        let overloaded = Trouble { reason: reason::OVERLOADED.into(), message: String::new() };
+        assert_eq!(warnings(vec![overloaded])[0].reason, "Overloaded");
+        assert_eq!(warnings(vec![]), []);
     }
 
     #[test]
