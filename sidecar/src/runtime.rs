@@ -48,6 +48,7 @@ use crate::backend::raft::member::LocalMember;
 use crate::config::watcher::Watch;
 use crate::config::{Config, Locations};
 use crate::server::body::BodyBudget;
+use crate::server::file_budget::FileBudget;
 use crate::server::listener::{Limits, serve};
 use crate::server::{admin, api, proxy};
 use crate::telemetry::metrics::Metrics;
@@ -123,6 +124,7 @@ pub enum Error {
 /// the journal.
 pub async fn run(config: Config) -> Result<(), Error> {
     fd_limit::raise();
+    fd_limit::warn_if_low();
     let Config { pod, places: locations } = config;
     let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, config_updates, Metrics::default());
@@ -192,7 +194,7 @@ async fn start_listeners(
     tasks.add_on(
         proxy_runtime,
         "replicate",
-        serve(proxy_listener, replicate, Limits::new(proxy::CONNECTIONS), stop.clone()),
+        serve(proxy_listener, replicate, Limits::new(FileBudget::of_process().connections), stop.clone()),
     );
     Ok(())
 }

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod api;
 pub mod body;
 mod enrich;
+pub(crate) mod file_budget;
 mod header_names;
 mod hop_by_hop;
 pub mod listener;

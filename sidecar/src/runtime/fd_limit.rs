@@ -3,6 +3,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::server::file_budget::{ENOUGH_FILES, FileBudget};
+
 /// Twice the peak demand of the listeners, application connections, log and journal combined.
 const TARGET_OPEN_FILES: u64 = 8192;
 
@@ -16,5 +18,15 @@ pub fn raise() {
     match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
         Ok(()) => tracing::debug!(wanted, "raised the open file limit"),
         Err(error) => tracing::warn!(%error, wanted, "cannot raise the open file limit"),
+    }
+}
+
+pub(super) fn warn_if_low() {
+    if let Some(limit) = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < ENOUGH_FILES) {
+        let connections = FileBudget::of_process().connections;
+        tracing::warn!(
+            "the open file limit is only {limit}, so the proxy accepts at most {connections} connections; raise the \
+             hard limit to {ENOUGH_FILES} or more"
+        );
     }
 }

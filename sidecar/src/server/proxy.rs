@@ -20,6 +20,7 @@ use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::app::http::hook::report::Refusal;
 use crate::server::body::{BodyBudget, RequestBody};
+use crate::server::file_budget::FileBudget;
 use crate::server::header_names::{is_same_header, remove_if};
 use crate::server::prefer;
 use crate::server::problem::Problem;
@@ -57,8 +58,8 @@ use relay::Relay;
 use rules::Cause;
 use upgrade::Tunnels;
 
-/// Connection limit of the proxy port.
-pub const CONNECTIONS: usize = 768;
+/// Connection limit of the proxy port, unless the open file limit is low.
+pub const CONNECTIONS: usize = FileBudget::FULL.connections;
 
 #[derive(Debug)]
 struct Proxy {
@@ -74,14 +75,15 @@ struct Proxy {
 
 /// Builds the router that handles every request on the proxy port.
 pub fn router(agent: Agent, budget: BodyBudget) -> Router {
+    let files = FileBudget::of_process();
     let relay = Relay::new(agent.clone());
     Router::new().fallback(handle).with_state(Arc::new(Proxy {
         agent,
         budget,
-        forward: Forwarder::default(),
+        forward: Forwarder::new(files),
         authorizer: Authorizer::default(),
         verifier: jwt::Verifier::default(),
-        tunnels: Tunnels::default(),
+        tunnels: Tunnels::new(files.tunnels),
         relay,
         cors: Cors::default(),
     }))

@@ -2,6 +2,7 @@
 
 mod allocations;
 mod credentials;
+mod event_streams;
 mod exceptions;
 mod fixture;
 mod jwt;

@@ -7,7 +7,7 @@ use axum::body::Body;
 use decree_wire::attributes::header::{HOOK, is_reserved};
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
-use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper_util::client::legacy::Client;
@@ -16,8 +16,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use super::pool::{Destination, MAX_IN_FLIGHT, Pools};
+use super::pool::{Destination, Pools};
 use super::{forwarded_for, upgrade};
+use crate::server::file_budget::FileBudget;
 use crate::server::header_names;
 use crate::server::problem::Problem;
 use crate::server::{body, hop_by_hop};
@@ -33,19 +34,24 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(super) struct Forwarder {
     pools: Pools,
+    limits: FileBudget,
     in_flight: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
     /// When a connection was last closed to let other clients in.
     last_yield: Mutex<Instant>,
 }
 
-impl Default for Forwarder {
-    fn default() -> Self {
-        let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
-        Self { pools: Pools::default(), in_flight, last_yield: Mutex::new(Instant::now()) }
-    }
-}
-
 impl Forwarder {
+    pub(super) fn new(limits: FileBudget) -> Self {
+        Self {
+            pools: Pools::default(),
+            limits,
+            in_flight: Arc::new(Semaphore::new(limits.requests)),
+            streams: Arc::new(Semaphore::new(limits.streams)),
+            last_yield: Mutex::new(Instant::now()),
+        }
+    }
+
     /// Forwards a request and returns the streaming response.
     pub(super) async fn send(
         &self,
@@ -53,12 +59,14 @@ impl Forwarder {
         parts: Parts,
         body: Body,
     ) -> Result<Response<Body>, Problem> {
-        let slot = Arc::clone(&self.in_flight).try_acquire_owned().map_err(|_| {
+        let mut slot = Arc::clone(&self.in_flight).try_acquire_owned().map_err(|_| {
             Problem::over_quota(format!(
-                "this agent already has {MAX_IN_FLIGHT} requests in flight; try again"
+                "this agent already has {} requests in flight; try again",
+                self.limits.requests
             ))
         })?;
         let is_grpc = is_grpc(&parts);
+        let is_safe = parts.method.is_safe();
         let port = to.port;
         let pool = self.pools.get(to);
         let mut request = request(&pool.authority, parts, body)?;
@@ -87,6 +95,19 @@ impl Forwarder {
                 ));
             }
         };
+        if is_event_stream(response.headers()) {
+            match Arc::clone(&self.streams).try_acquire_owned() {
+                Ok(stream) => slot = stream,
+                Err(_) if is_safe => {
+                    let limit = self.limits.streams;
+                    return Err(Problem::over_quota(format!(
+                        "this agent already has {limit} event streams; try again"
+                    )));
+                }
+                // The request may have had an effect, so it cannot be refused any more.
+                Err(_) => {}
+            }
+        }
         // Hold the permit until the body is dropped.
         Ok(response.map(|body| {
             Body::new(body.map_frame(move |frame| {
@@ -105,6 +126,11 @@ impl Forwarder {
         }
         is_due
     }
+}
+
+fn is_event_stream(headers: &HeaderMap) -> bool {
+    let media = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    media.is_some_and(|media| media.trim().eq_ignore_ascii_case("text/event-stream"))
 }
 
 /// Whether the request is a gRPC call. gRPC-Web works over HTTP/1.1 and does not count.

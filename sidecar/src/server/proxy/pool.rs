@@ -26,12 +26,13 @@ use tower::util::{ServiceFn, service_fn};
 
 use crate::agent::Engine;
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::server::file_budget::FileBudget;
 use crate::server::listener::HEAD_BYTES;
 
 /// Maximum number of response headers. Few clients would accept more.
 const MAX_HEADERS: usize = 256;
-/// Maximum number of concurrent forwarded requests. As many connections may be idle, or every burst would reconnect.
-pub(super) const MAX_IN_FLIGHT: usize = 512;
+/// As many connections may be idle as requests may be in flight, or every burst would reconnect.
+const MAX_IDLE: usize = FileBudget::FULL.requests;
 /// Connect timeout. A connection to localhost succeeds immediately or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout for pooled connections; closing can take up to twice as long. It is short because servers may
@@ -98,7 +99,7 @@ pub(super) fn http1_builder() -> Builder {
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_max_idle_per_host(MAX_IN_FLIGHT)
+        .pool_max_idle_per_host(MAX_IDLE)
         .http1_max_buf_size(HEAD_BYTES)
         .http1_max_headers(MAX_HEADERS)
         .clone()

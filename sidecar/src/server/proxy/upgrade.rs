@@ -14,8 +14,6 @@ use tokio::time::sleep;
 use crate::server::problem::Problem;
 use crate::util::task;
 
-/// Maximum number of upgraded connections. They no longer count toward the listener's limit.
-const MAX_TUNNELS: usize = 512;
 /// Interval between checks that the application may still serve clients.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Protocols that carry HTTP requests, which would bypass the log. Clients continue without such an upgrade (RFC
@@ -50,12 +48,9 @@ pub(super) fn announce(headers: &mut HeaderMap, protocols: HeaderValue) {
 
 /// The limit on upgraded connections.
 #[derive(Debug)]
-pub(super) struct Tunnels(Arc<Semaphore>);
-
-impl Default for Tunnels {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_TUNNELS)))
-    }
+pub(super) struct Tunnels {
+    slots: Arc<Semaphore>,
+    limit: usize,
 }
 
 /// The client's side of a requested upgrade.
@@ -66,12 +61,17 @@ pub(super) struct Tunnel {
 }
 
 impl Tunnels {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { slots: Arc::new(Semaphore::new(limit)), limit }
+    }
+
     /// Reserves a tunnel if the request asks for one.
     pub(super) fn reserve(&self, parts: &mut Parts) -> Result<Option<Tunnel>, Problem> {
         let Some(client) = offer(parts).and_then(|_| parts.extensions.remove()) else { return Ok(None) };
-        let slot = Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
+        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
             Problem::over_quota(format!(
-                "this agent already has {MAX_TUNNELS} upgraded connections; try again"
+                "this agent already has {} upgraded connections; try again",
+                self.limit
             ))
         })?;
         Ok(Some(Tunnel { client, slot }))
