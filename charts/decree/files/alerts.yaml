@@ -127,6 +127,15 @@ groups:
       runbook: docs/troubleshooting.md#pod-events-and-agent-status
 
   # Only running agents count: a replay begins with old entries, and a halt has its own alert.
+  - alert: DecreeOverloaded
+    expr: max by (namespace, engine, class) (max_over_time(decree_overloaded[2m])) == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: Class {{ $labels.class }} of engine {{ $labels.engine }} gets more commands than it can apply. More pods do not help.
+      runbook: docs/troubleshooting.md#overloaded
+
   - alert: DecreeAgentLagging
     expr: |-
       max by (namespace, engine, class, pod) (kafka_consumer_lag_seconds) > 30

@@ -406,3 +406,21 @@ tests:
         summary: Engine shop/policy has lost proposals from Kafka, because they expired or were too large.
         runbook: docs/troubleshooting.md#ingeststalled
   - {alertname: DecreeProposalsLost, eval_time: 40m, exp_alerts: []}
+
+- name: lasting overload fires once for a class and clears, and a spike does not fire
+  interval: 1m
+  input_series:
+  - series: decree_overloaded{namespace="shop", engine="shop/policy", class="opa", pod="opa-0"}
+    values: 0 1 0x7 1x9 0x10
+  - series: decree_overloaded{namespace="shop", engine="shop/policy", class="opa", pod="opa-1"}
+    values: 0x9 1x9 0x10
+  alert_rule_test:
+  - {alertname: DecreeOverloaded, eval_time: 6m, exp_alerts: []}
+  - alertname: DecreeOverloaded
+    eval_time: 16m
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, engine: shop/policy, class: opa}
+      exp_annotations:
+        summary: Class opa of engine shop/policy gets more commands than it can apply. More pods do not help.
+        runbook: docs/troubleshooting.md#overloaded
+  - {alertname: DecreeOverloaded, eval_time: 23m, exp_alerts: []}
