@@ -967,6 +967,7 @@ components:
         | `replica.lag`, `.lagMs` | Unprocessed entries, and the age of the oldest. |
         | `replica.digest` | `position` and `hash` of the digest. |
         | `replica.stateCheck` | `position`, `path` and `hash` of the last state check. For a volume, short hashes of its files and tables follow that hash. |
+        | `replica.poisoned`, `replica.withheld` | The position of the poison command that halts the replica, and of a command that is held for a skip. |
         | `replica.uncomparedFiles` | The stores that the [check of a volume](../how-to/find-divergence.md#compare-files) cannot compare. |
         | `replica.refused` | `position` of a command that has been refused for longer than `app.overdueAfter`. |
         | `replica.application` | `unknown`, `healthy`, `unwell`, `refusing` or `overdue`. |

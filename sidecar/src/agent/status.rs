@@ -134,6 +134,10 @@ struct Replica {
     uncompared_files: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<Refused>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    poisoned: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    withheld: Option<Position>,
     application: &'static str,
     trouble: Option<Trouble>,
     suspicion: Option<Trouble>,
@@ -302,6 +306,8 @@ fn replica(progress: Progress, finished_early: Vec<Position>, uncompared_files: 
         state_check: progress.state_hash,
         uncompared_files,
         refused: progress.refused,
+        poisoned: progress.poisoned,
+        withheld: progress.withheld.map(|withheld| withheld.position),
         application: match progress.application {
             ApplicationHealth::Unknown => "unknown",
             ApplicationHealth::Healthy => "healthy",
