@@ -11,8 +11,8 @@ use crate::cluster::images::{self, Image};
 pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
 #[doc(hidden)]
 pub use crate::compat::in_install::*;
-use crate::parts::Release;
 use crate::parts::progress::Progress;
+use crate::parts::{Parts, Release};
 use crate::util::command::run_uncaptured;
 use crate::util::wait;
 
@@ -82,6 +82,14 @@ pub fn build_release(cluster: &TestCluster, packages: &[&str], progress: &Progre
         check(&mut build, "cargo build")
     })?;
     Ok(target_directory(cluster)?.join(RELEASE_PROFILE))
+}
+
+/// Builds the images of [`images::podman`]. A test cannot, because no package registry is reachable from the cluster.
+pub fn build_with_podman(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+    Parts::ensure_image_tools(progress)?;
+    progress.step("building the images with Podman", None, || {
+        check(images::podman::build_command(cluster).current_dir(workspace()), "podman build")
+    })
 }
 
 /// Loads the Decree and test application images onto every node of a running test cluster.
@@ -206,7 +214,7 @@ pub fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()
     helm_of(cluster, RELEASE_PROFILE, &[], progress)
 }
 
-/// Replaces the installation with a release, which [`crate::parts::Parts::ensure_released`] builds.
+/// Replaces the installation with a release, which [`Parts::ensure_released`] builds.
 pub fn released(cluster: &TestCluster, release: Release, progress: &Progress) -> Result<()> {
     let directory = cluster.parts.released(release);
     progress.step(&format!("installing release {} with Helm", release.commit), None, || {

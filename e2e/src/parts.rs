@@ -236,6 +236,11 @@ impl Parts {
         if debian::is_available() { debian::ensure(debian::BROWSER, progress) } else { Ok(()) }
     }
 
+    /// Only Podman and debootstrap.
+    pub(crate) fn ensure_image_tools(progress: &Progress) -> Result<()> {
+        debian::ensure(debian::IMAGES, progress)
+    }
+
     /// The installed Node.js. It is a prerequisite, like Go, because Debian's is too old.
     pub fn node() -> Result<PathBuf> {
         node::program()

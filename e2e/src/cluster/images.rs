@@ -4,6 +4,7 @@ mod archive;
 mod containerfile;
 pub(crate) mod java;
 mod libraries;
+pub mod podman;
 mod python;
 mod root;
 

@@ -33,6 +33,8 @@ pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "pytho
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
 /// Needed for Kubernetes nodes, and for the scripts that tests run beside them.
 pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack", "curl"];
+/// Needed to build the Containerfiles on a stand-in base image.
+pub(super) const IMAGES: &[&str] = &["podman", "runc", "debootstrap", "debian-archive-keyring"];
 /// Needed to test the web page.
 pub(super) const BROWSER: &[&str] = &["chromium", "fonts-inter", "fonts-liberation"];
 /// Needed to compile the Java hook and the Java applications.

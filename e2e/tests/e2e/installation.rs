@@ -1,5 +1,6 @@
 //! Decree installs with Helm or plain `kubectl apply`, and applying it twice changes nothing.
 
+mod images;
 mod namespaces;
 mod production;
 mod tutorial;

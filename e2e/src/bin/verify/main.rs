@@ -233,6 +233,9 @@ fn fetch_parts(
         return cluster.parts().ensure_brokers(progress);
     }
     install::prepare(cluster, progress)?;
+    if selected("installation::images::") {
+        install::build_with_podman(cluster, progress)?;
+    }
     if selected("guarantees::traces::") {
         cluster.parts().ensure_jaeger(progress)?;
     }

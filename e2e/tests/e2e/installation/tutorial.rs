@@ -13,41 +13,53 @@ use decree_e2e::{Namespace, TestCluster, install};
 
 use super::INSTALLATION;
 
-const DEPLOY: &str = include_str!("../../../../docs/how-to/production.md");
+pub(super) const DEPLOY: &str = include_str!("../../../../docs/how-to/production.md");
 const CHANGE: &str = include_str!("../../../../docs/how-to/release.md");
 const PAGE_REGISTRY: &str = "registry.example.com/team";
 /// What [`Reader::load_image`] builds instead.
 const CONTAINERFILE: &str =
     "\nCOPY app.py /app.py\nUSER 65532:65532\nENTRYPOINT [\"python3\", \"/app.py\"]\n";
-const PODS: usize = 3;
+pub(super) const PODS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn the_application_is_deployed_changed_and_explained_as_the_pages_say() -> Result<()> {
-    let _installation = INSTALLATION.lock();
     let cluster = TestCluster::of_test()?;
+    let registry = cluster.image("operator").replace("/operator:dev", "");
+    follow(&cluster, &registry, &[DEPLOY, CHANGE], |_| Ok(()))
+}
+
+/// Follows `pages` with the images that the nodes have under `registry`, runs `check`, and restores the installation.
+pub(super) fn follow(
+    cluster: &TestCluster,
+    registry: &str,
+    pages: &[&str],
+    check: impl FnOnce(&Namespace) -> Result<()>,
+) -> Result<()> {
+    let _installation = INSTALLATION.lock();
     let namespace = cluster.reserve_namespace("shop")?;
-    let result = Reader::new(&namespace)?.follow(&[DEPLOY, CHANGE]).inspect_err(|_| namespace.explain());
+    let result = Reader::new(&namespace, registry)?
+        .follow(pages)
+        .and_then(|()| check(&namespace))
+        .inspect_err(|_| namespace.explain());
     // The page has installed the chart with its default values.
-    let restored =
-        install::helm(&cluster, &Progress::new()).and_then(|()| install::wait_for_rollout(&cluster));
+    let restored = install::helm(cluster, &Progress::new()).and_then(|()| install::wait_for_rollout(cluster));
     result.and(restored)
 }
 
 struct Reader<'a> {
     namespace: &'a Namespace,
     terminal: Terminal,
-    registry: String,
+    registry: &'a str,
 }
 
 impl<'a> Reader<'a> {
-    fn new(namespace: &'a Namespace) -> Result<Self> {
+    fn new(namespace: &'a Namespace, registry: &'a str) -> Result<Self> {
         let cluster = namespace.cluster();
         // The cluster has no registry, and its nodes already have Decree's images.
         let setup = format!("podman() {{ :; }}\ncd {}", tutorial::EXAMPLE);
         let terminal = Terminal::new(&install::target_directory(cluster)?.join("debug"), &setup)?;
-        let registry = cluster.image("operator").replace("/operator:dev", "");
         Ok(Self { namespace, terminal, registry })
     }
 
@@ -84,7 +96,7 @@ impl<'a> Reader<'a> {
 
     fn run(&mut self, script: &str) -> Result<Run> {
         let shell = self.namespace.cluster().command_inside("sh");
-        let run = self.terminal.run(shell, &script.replace(PAGE_REGISTRY, &self.registry))?;
+        let run = self.terminal.run(shell, &script.replace(PAGE_REGISTRY, self.registry))?;
         // The backtest finds a difference.
         let expected = i32::from(script.contains("decree replay "));
         ensure!(run.code == Some(expected), "{run:?}");
