@@ -174,7 +174,8 @@ pub fn apply_http_limits<A: axum_server::Address, B>(mut server: Server<A, B>) -
     builder
         .http1()
         .header_read_timeout(HEADER_READ_TIMEOUT)
-        .max_buf_size(HEAD_BYTES as usize)
+        // This builder has no exact limit, and the last read can fill a buffer of twice this size.
+        .max_buf_size(HEAD_BYTES as usize / 2)
         .half_close(false);
     builder
         .http2()
