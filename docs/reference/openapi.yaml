@@ -955,7 +955,7 @@ components:
         | `pod`, `uid`, `engine`, `class` | The agent's identity. |
         | `shutdown` | The shutdown phase. |
         | `localApiRestricted` | `true` if the sidecar enforces `spec.restrictLocalApi`. |
-        | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
+        | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A new pod is `prepared` once it has fetched the newest snapshot. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
         | `withoutKey` | Commands that [had no key](keys.md#requests-without-a-key): for each `reason` and `rule` (an index from 0), a `message`, their `count` and the latest `position`. |
         | `instance` | A number that changes when the application restarts. A request for a resync names it. |
         | `resyncObstacle` | Why a resync cannot take this agent's state now, if it cannot |
@@ -995,6 +995,8 @@ components:
         | `snapshots.restorableFrom` | The time from which the class can be exported at every moment, in Unix milliseconds. Null while the history reaches back to the log's start, and absent while it is unknown. It can lag a trim by 10 seconds. |
         | `snapshots.restored` | Position of the snapshot from which this sidecar process last restored the application. |
         | `snapshots.busy`, `.saved`, `.failed` | Whether this agent is taking a snapshot, and its attempts, as in the metrics. |
+        | `snapshots.stateBytes`, `.volumeBytes`, `.saveMs` | The uncompressed size of the newest snapshot, the size of the sidecar's volume, and how long this agent's last save took. Each is absent while it is unknown. |
+        | `paced.snapshotMs`, `.checkMs` | The intervals between snapshots and between state checks, each only while [pacing](../how-to/snapshots.md#pauses) lengthens it. |
 
         `conflictFree`, `upstreams`, `tracing`, `quota` and `snapshots` are present only while that feature is on.
       type: object

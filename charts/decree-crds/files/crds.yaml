@@ -268,7 +268,9 @@ spec:
                           nullable: true
                           properties:
                             every:
-                              description: 'Interval between checks. Commands wait while a check runs. Range: 1s to 24h. Default: 10s.'
+                              description: |-
+                                Interval between checks. Commands wait while the state is read, so long checks are spaced further apart.
+                                Range: 1s to 24h. Default: 10s.
                               maxLength: 16
                               type: string
                               x-kubernetes-validations:
@@ -340,8 +342,8 @@ spec:
                                 rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                             underLoad:
                               description: |-
-                                Also checks at that interval while commands arrive, unless the class has keys. Commands wait during each
-                                check. Default: false.
+                                Also checks at that interval while commands arrive, unless the class has keys. Commands wait while the files
+                                are read, so long checks are spaced further apart. Default: false.
                               nullable: true
                               type: boolean
                           type: object
@@ -1068,9 +1070,21 @@ spec:
                           description: |-
                             A volume whose files are copied between two commands and restored before the application starts. The
                             application must write each command to its files before it responds, or with generator 5 before its handler ends.
-                            Changes apply only to new pods.
+                            Another volume applies only to new pods.
                           nullable: true
                           properties:
+                            exclude:
+                              description: |-
+                                Up to 32 files or directories that are not state, as paths from the volume's root, such as `/cache` or `/*.log`.
+                                One `*` in a segment matches any text. Snapshots and `app.volumeCheck` leave them out, so a new pod starts
+                                without them. Changes are recorded in the log and apply from that position.
+                              items:
+                                maxLength: 256
+                                minLength: 2
+                                pattern: ^/
+                                type: string
+                              maxItems: 32
+                              type: array
                             name:
                               description: |-
                                 Name of an emptyDir, PersistentVolumeClaim or ephemeral volume that the application mounts writable.
@@ -2293,7 +2307,7 @@ spec:
                     default: 10000
                     description: |-
                       A snapshot is taken after this many commands. Void entries count too, as do read barriers on Kafka.
-                      Minimum: 1. Default: 10000.
+                      With the default value, snapshots that cause long pauses are spaced further apart. Minimum: 1. Default: 10000.
                     format: int64
                     minimum: 1.0
                     type: integer

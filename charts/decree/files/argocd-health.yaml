@@ -21,7 +21,7 @@ data:
         if condition.status ~= "True" then
           table.insert(warnings, condition.type)
         end
-      elseif condition.status == "True" then
+      elseif condition.status == "True" and condition.type ~= "Paced" then
         active[condition.type] = condition
         table.insert(warnings, condition.type)
       end

@@ -66,6 +66,9 @@ pub struct AgentAdditions {
     /// Additions to `replicate`.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
     pub replicate: ReplicateAdditions,
+    /// Additions to `snapshot`.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
+    pub snapshot: SnapshotAdditions,
 }
 
 /// Additions to `spec.agents[].app`.
@@ -94,8 +97,8 @@ pub struct VolumeCheck {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
         .message("volumeCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s"))]
     pub every: Option<Duration>,
-    /// Also checks at that interval while commands arrive, unless the class has keys. Commands wait during each
-    /// check. Default: false.
+    /// Also checks at that interval while commands arrive, unless the class has keys. Commands wait while the files
+    /// are read, so long checks are spaced further apart. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub under_load: Option<bool>,
 }
@@ -109,6 +112,29 @@ pub struct ReplicateAdditions {
     /// docs/reference/http-api.md#reading-your-own-writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_your_writes: Option<bool>,
+}
+
+/// Additions to `spec.agents[].snapshot`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SnapshotAdditions {
+    /// Additions to `volume`.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
+    pub volume: VolumeAdditions,
+}
+
+/// Additions to `spec.agents[].snapshot.volume`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct VolumeAdditions {
+    /// Up to 32 files or directories that are not state, as paths from the volume's root, such as `/cache` or `/*.log`.
+    /// One `*` in a segment matches any text. Snapshots and `app.volumeCheck` leave them out, so a new pod starts
+    /// without them. Changes are recorded in the log and apply from that position.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(min = 2, max = 256), pattern(r"^/")))]
+    pub exclude: Vec<String>,
 }
 
 /// Additions to `status`.

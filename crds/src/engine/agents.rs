@@ -271,7 +271,8 @@ pub struct StateCheck {
     #[schemars(length(min = 1, max = 1024))]
     #[x_kube(validation = Rule::new("self.startsWith('/') || self == 'volume'").message("stateCheck.path must begin with /, or be the word volume"))]
     pub path: String,
-    /// Interval between checks. Commands wait while a check runs. Range: 1s to 24h. Default: 10s.
+    /// Interval between checks. Commands wait while the state is read, so long checks are spaced further apart.
+    /// Range: 1s to 24h. Default: 10s.
     #[serde(default = "default_state_check_interval")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")

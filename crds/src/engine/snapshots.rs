@@ -14,7 +14,7 @@ use super::tls::ClientTls;
 #[serde(rename_all = "camelCase")]
 pub struct Snapshots {
     /// A snapshot is taken after this many commands. Void entries count too, as do read barriers on Kafka.
-    /// Minimum: 1. Default: 10000.
+    /// With the default value, snapshots that cause long pauses are spaced further apart. Minimum: 1. Default: 10000.
     #[serde(default = "default_every_commands")]
     #[schemars(range(min = 1))]
     pub every_commands: i64,
@@ -112,7 +112,7 @@ pub struct SnapshotSource {
     pub http: Option<HttpSource>,
     /// A volume whose files are copied between two commands and restored before the application starts. The
     /// application must write each command to its files before it responds, or with generator 5 before its handler ends.
-    /// Changes apply only to new pods.
+    /// Another volume applies only to new pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<VolumeSource>,
 }

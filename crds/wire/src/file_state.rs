@@ -12,6 +12,7 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
+use crate::digest_ignore::is_pointer;
 use crate::shown::truncate;
 
 /// The value of `app.stateCheck.path` that selects the files of `snapshot.volume`.
@@ -21,6 +22,25 @@ pub const VOLUME: &str = "volume";
 #[must_use]
 pub fn implies_under_load(every_ms: u64) -> bool {
     every_ms == 1000
+}
+
+/// Why `path` cannot be an entry of `snapshot.volume.exclude`, as words that follow it.
+#[must_use]
+pub fn exclusion_error(path: &str) -> Option<&'static str> {
+    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+    if !path.starts_with('/') {
+        Some("must begin with /, which is the volume's root, as in /logs or /*.log")
+    } else if !is_pointer(path) {
+        Some("must have ~0 in place of ~")
+    } else if matches!(names.as_slice(), [] | ["*"]) {
+        Some("must not match the whole volume")
+    } else if names.iter().any(|name| matches!(*name, "." | "..")) {
+        Some("must not have the segment . or ..")
+    } else if names.iter().any(|name| name.matches('*').count() > 1) {
+        Some("must have at most one * in each segment")
+    } else {
+        None
+    }
 }
 
 /// Further parts are covered only by the hash of all files, so that a heartbeat stays small.
@@ -141,5 +161,15 @@ mod tests {
         let [left, right] = [1, 2].map(|total| encode(total, &parts));
         assert!(left.len() <= MAX_BYTES);
         assert_eq!(describe(&differing_parts(&[&left, &right])), "one of many files");
+    }
+
+    #[test]
+    fn an_exclusion_names_a_part_of_the_volume() {
+        for path in ["/*.log", "/logs/", "/*/cache", "/.cache", "/*~0"] {
+            assert_eq!(exclusion_error(path), None, "{path}");
+        }
+        for path in ["", "logs", "/", "//", "/*", "/*/", "/../a", "/./a", "/**/a.log", "/*~"] {
+            assert!(exclusion_error(path).is_some(), "{path}");
+        }
     }
 }

@@ -381,6 +381,9 @@ pub mod reason {
     pub const SNAPSHOTS_MOVING: &str = "SnapshotsMoving";
     /// The previous buckets are no longer needed. This is a report to the operator, not a problem.
     pub const SNAPSHOTS_MOVED: &str = "SnapshotsMoved";
+    /// Snapshots or state checks are [further apart](crate::pacing) than configured. This is a report to the operator,
+    /// not a problem.
+    pub const PACED: &str = "Paced";
     /// The S3 server does not enforce conditional writes, so the log is never sealed.
     pub const CONDITIONAL_WRITES_UNSUPPORTED: &str = "ConditionalWritesUnsupported";
     /// The group cannot copy its log to S3, or cannot consume its seal.

@@ -7,7 +7,7 @@
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`], [`rollout`], [`resync`] |
-//! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
+//! | Sidecar to operator | [`heartbeat`], [`comparison`], [`pacing`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
 
 pub mod ancestor;
@@ -34,6 +34,7 @@ pub mod key;
 mod media_type;
 pub mod member;
 pub mod origin;
+pub mod pacing;
 pub mod path;
 pub mod pattern;
 pub mod pod;
@@ -56,4 +57,4 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 20;
+pub const PROTOCOL_LEVEL: u32 = 21;

@@ -165,4 +165,7 @@ pub struct RolloutReport {
     /// Why a later request has not taken effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resync_failure: Option<ResyncFailure>,
+    /// The agent has fetched what it can before a handover to it, and is about to pause the class.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub prepared: bool,
 }

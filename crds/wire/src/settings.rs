@@ -16,6 +16,7 @@
 //! | 16 | Version 2 of the subscriptions' records |
 //! | 18 | Version 6 of the notes, version 2 of the stored revisions, and origins' manifests |
 //! | 20 | Version 3 of the stored revisions, and resyncs' notes and manifests |
+//! | 21 | Snapshots of blocks, and the notes for late hashes and pacing |
 
 use std::collections::BTreeMap;
 
@@ -86,6 +87,11 @@ pub const SCRIPTS_LEVEL: u32 = 19;
 pub const RESYNC_LEVEL: u32 = 20;
 /// The protocol level from which an agent halts if its replay accepts a command that its own revision refused.
 pub const REFUSALS_LEVEL: u32 = 20;
+/// The protocol level from which a snapshot of a volume stores only the blocks that have changed. It also adds
+/// [`ClassExtensions::snapshot_exclude`].
+pub const BLOCKS_LEVEL: u32 = 21;
+/// The protocol level from which agents report state hashes late, and agree on the intervals of snapshots and checks.
+pub const PACING_LEVEL: u32 = 21;
 
 /// The value of a `settings` control entry.
 ///
@@ -389,6 +395,10 @@ pub struct ClassExtensions {
     /// The JSON pointers that state hashes leave out. Needs [`STATE_IGNORE_LEVEL`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub state_ignore: Vec<String>,
+    /// The [paths](crate::file_state::exclusion_error) in the volume that snapshots and hashes of files leave out. Needs
+    /// [`BLOCKS_LEVEL`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshot_exclude: Vec<String>,
     /// Only the [active revision](crate::rollout) applies commands. Needs [`HANDOVER_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub handover: bool,
@@ -417,6 +427,12 @@ pub struct ClassExtensions {
 }
 
 impl ClassExtensions {
+    /// The pointers that a hash of the volume's files leaves out. For a response, only [`Self::state_ignore`] applies.
+    #[must_use]
+    pub fn unhashed(&self) -> Vec<String> {
+        self.state_ignore.iter().chain(&self.snapshot_exclude).cloned().collect()
+    }
+
     /// Returns whether every setting has its default.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -468,6 +484,9 @@ impl ClassSettings {
             && level < crate::hook::GENERATOR_5_LEVEL
         {
             hook.detached.clear();
+        }
+        if level < BLOCKS_LEVEL {
+            self.extensions.snapshot_exclude.clear();
         }
         if level < SUBSCRIPTIONS_LEVEL {
             self.extensions.subscriptions.clear();

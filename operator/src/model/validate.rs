@@ -71,6 +71,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
     for class in &mut classes {
         class.settings.extensions.recorded = recorded.clone().collect();
+        class.settings.extensions.snapshot_exclude =
+            snapshots::excluded_paths(object, &class.name, &mut errors);
     }
     class::check_enrichments(spec, &mut errors);
     errors.require(

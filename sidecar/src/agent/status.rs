@@ -4,6 +4,7 @@ use decree_wire::comparison::StateHash;
 use decree_wire::document::features::Quota;
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, SkipFacts, State, Trouble};
 use decree_wire::member::Role;
+use decree_wire::pacing::Paced;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::rollout::RolloutReport;
 use decree_wire::subscription::SubscriptionReport;
@@ -57,6 +58,8 @@ pub struct Status {
     quota: Option<Quota>,
     #[serde(skip_serializing_if = "Option::is_none")]
     snapshots: Option<SnapshotStatus>,
+    #[serde(skip_serializing_if = "Paced::is_empty")]
+    paced: Paced,
     #[serde(skip_serializing_if = "Option::is_none")]
     events: Option<EventsStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -234,6 +237,7 @@ pub fn status(agent: &Agent) -> Status {
         tracing: agent.features().tracing.status(),
         quota: config_updates.current.as_ref().and_then(|document| document.features.quota),
         snapshots: agent.features().snapshots.status(),
+        paced: agent.features().snapshots.paced(),
         events: agent.features().events.status(),
         subscriptions: agent.features().subscription_reports(),
         rollout: agent.features().handover.report(),

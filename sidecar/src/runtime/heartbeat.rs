@@ -19,6 +19,9 @@ const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many heartbeats repeat each response's fingerprint. The operator does not see every heartbeat.
 const RESPONSE_REPEATS: u64 = 3;
 
+/// A shorter spacing of snapshots comes and goes on a busy node, and rarely postpones one.
+const MIN_REPORTED_SPACING_MS: u64 = 10_000;
+
 /// Builds a heartbeat from the agent's current state.
 #[must_use]
 pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
@@ -42,6 +45,10 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
     let subscriptions = agent.features().subscription_reports();
     let mut skip = agent.engine().map(|engine| engine.replica.skip_facts()).unwrap_or_default();
     skip.oldest_snapshot = agent.features().snapshots.oldest_after_backlog();
+    let mut troubles = agent.troubles();
+    let mut paced = agent.features().snapshots.paced();
+    paced.snapshot_ms.take_if(|interval_ms| *interval_ms < MIN_REPORTED_SPACING_MS);
+    troubles.extend(paced.report());
     Heartbeat {
         level: decree_wire::PROTOCOL_LEVEL,
         pod: agent.pod().name.clone(),
@@ -57,7 +64,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         version: agent.pod().version,
         state,
         ready: agent.unready().is_empty(),
-        troubles: agent.troubles(),
+        troubles,
         calls_for: known.and_then(|progress| progress.calls_for),
         in_doubt: known.and_then(|progress| progress.in_doubt),
         poisoned: known.and_then(|progress| progress.poisoned),

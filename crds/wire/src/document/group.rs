@@ -2,13 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::file_state::exclusion_error;
 use crate::group::{Durability, Genesis};
 use crate::hook::{GENERATOR, is_valid_generator};
 use crate::position::Incarnation;
 use crate::settings::{
-    ATTRIBUTES_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL,
-    HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, STATE_IGNORE_LEVEL,
-    SUBSCRIPTIONS_LEVEL, Settings,
+    ATTRIBUTES_LEVEL, BLOCKS_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings,
+    FIELD_ORDER_LEVEL, HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL,
+    STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
 };
 use crate::subscription::path_error;
 
@@ -159,6 +160,15 @@ impl Group {
             }
             for error in &subscription_errors(settings) {
                 check(false, error);
+            }
+            for path in settings.classes.values().flat_map(|class| &class.extensions.snapshot_exclude) {
+                check(
+                    settings.level() >= BLOCKS_LEVEL,
+                    "snapshotExclude requires group.fixed.settings.level 21",
+                );
+                if let Some(error) = exclusion_error(path) {
+                    check(false, &format!("snapshotExclude: {path:?} {error}"));
+                }
             }
             let has_extensions = settings.classes.values().any(|class| !class.extensions.is_empty());
             check(

@@ -32,6 +32,13 @@ impl Default for Snapshots {
 }
 
 impl Snapshots {
+    /// Whether [`Self::every_commands`] has its default, which [pacing](crate::pacing) may override. The API server fills
+    /// in defaults, so only another value shows that the user has chosen it.
+    #[must_use]
+    pub fn has_default_count(&self) -> bool {
+        self.every_commands == Self::default().every_commands
+    }
+
     /// Names the place where the snapshots are stored. Credentials and the region are not part of it.
     #[must_use]
     pub fn location(&self) -> String {

@@ -12,6 +12,7 @@ use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::workload::during_reads;
 use decree_e2e::{Namespace, TestCluster};
+use decree_wire::PROTOCOL_LEVEL;
 use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/deterministic.md");
@@ -76,13 +77,13 @@ fn the_hook_is_turned_on_after_a_rollout_and_a_pod_without_it_stays_unready() ->
     })
 }
 
-/// Waits for a settings entry of protocol level 20 beyond the position `after`, and returns its position.
+/// Waits for a settings entry of the newest protocol level beyond the position `after`, and returns its position.
 fn wait_for_settings(namespace: &Namespace, after: Option<u64>) -> Result<u64> {
     namespace.wait("a new settings entry", TIMEOUT, || {
         let settings = namespace.get_json("decisionengine", ENGINE)?["status"]["topic"]["settings"].take();
         Ok(settings["position"]
             .as_u64()
-            .filter(|position| Some(*position) > after && settings["level"] == 20))
+            .filter(|position| Some(*position) > after && settings["level"] == PROTOCOL_LEVEL))
     })
 }
 

@@ -51,7 +51,7 @@ fn a_sync_wave_does_not_wait_for_resources_of_a_later_wave() -> Result<()> {
     expect(ENGINE, &with_pods(0, object(&[PROVISIONED])), "Healthy", "Provisioned")?;
 
     // A new image of the workload may be the fix.
-    let halted = with_pods(3, object(&[flag("AgentHalted"), flag("Diverged"), PROVISIONED]));
+    let halted = with_pods(3, object(&[flag("AgentHalted"), flag("Paced"), flag("Diverged"), PROVISIONED]));
     expect(ENGINE, &halted, "Healthy", "warnings: AgentHalted, Diverged")?;
 
     // The workload was scaled to zero, and the group recovers once it is scaled up again.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::DecisionEngineStatus;
 use decree_wire::heartbeat::Trouble;
-use decree_wire::heartbeat::reason::{AWAITING_HANDOVER, IMPORT_PENDING, READ_ONLY, RESTORING, RETIRED};
+use decree_wire::heartbeat::reason::{
+    AWAITING_HANDOVER, IMPORT_PENDING, PACED, READ_ONLY, RESTORING, RETIRED,
+};
 use decree_wire::pod;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -42,7 +44,7 @@ pub fn changes(
     });
     let of_conditions = new.filter_map(|condition| {
         let type_ = match condition.type_.as_str() {
-            READY | READ_ONLY | IMPORT_PENDING => Normal,
+            READY | READ_ONLY | IMPORT_PENDING | PACED => Normal,
             subscriptions::CONDITION if condition.status == "True" => Normal,
             RECONCILING | STALLED => return None,
             _ => Warning,

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use decree_crds::DecisionEngine;
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Agent;
+use decree_wire::file_state::exclusion_error;
 use decree_wire::rollout::is_revision;
 
 use crate::model::conditions::ValidationErrors;
@@ -57,6 +59,21 @@ fn check_class(agent: &Agent, enabled: bool, errors: &mut ValidationErrors) {
              of the commands"
         ),
     );
+}
+
+/// A class's `snapshot.volume.exclude`.
+pub(super) fn excluded_paths(
+    object: &DecisionEngine,
+    class: &str,
+    errors: &mut ValidationErrors,
+) -> Vec<String> {
+    let paths = object.spec_additions().agent(class).snapshot.volume.exclude;
+    for path in &paths {
+        if let Some(error) = exclusion_error(path) {
+            errors.require(false, format!("spec.agents[{class}].snapshot.volume.exclude: {path:?} {error}"));
+        }
+    }
+    paths
 }
 
 fn check_rollout(agent: &Agent, errors: &mut ValidationErrors) {
@@ -174,5 +191,24 @@ mod tests {
         ] {
             assert!(errors.contains(expected) && !errors.contains(';'), "{expected} in {errors}");
         }
+    }
+
+    #[test]
+    fn only_the_listed_paths_are_excluded_and_they_must_be_valid() {
+        let excluded = |field: &str| {
+            let class = format!(
+                "class: a, app: {{port: 80, stateCheckIgnore: [/a.db]}}, snapshot: {{volume: {{name: data, {field}}}}}"
+            );
+            let object =
+                serde_yaml::from_str(&format!("metadata: {{}}\nspec: {{agents: [{{{class}}}]}}")).unwrap();
+            let mut errors = ValidationErrors::default();
+            let paths = excluded_paths(&object, "a", &mut errors);
+            errors.into_message().map_or(Ok(paths), Err)
+        };
+        assert_eq!(excluded(""), Ok(vec![]));
+        assert_eq!(excluded("exclude: ['/*.log']").unwrap(), ["/*.log"]);
+        assert!(
+            excluded("exclude: ['/*']").unwrap_err().starts_with("spec.agents[a].snapshot.volume.exclude")
+        );
     }
 }

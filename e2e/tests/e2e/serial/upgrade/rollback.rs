@@ -15,7 +15,7 @@ use decree_e2e::parts::progress::Progress;
 use decree_e2e::{Namespace, TestCluster, install};
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::settings::{
-    EVENT_CONTROLS_LEVEL, ORIGIN_LEVEL, REFUSALS_LEVEL, SCRIPTS_LEVEL, SUBSCRIPTIONS_LEVEL,
+    EVENT_CONTROLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL, REFUSALS_LEVEL, SCRIPTS_LEVEL, SUBSCRIPTIONS_LEVEL,
 };
 use serde_json::{Value, json};
 
@@ -156,7 +156,7 @@ fn wait_held(rollout: &fixture::Release<'_>, level: u32) -> Result<()> {
     namespace.wait("a condition that names the waiting fixes", TIMEOUT, || {
         let condition = namespace.wait_engine_reason(ENGINE, "ProtocolLevelHeld", TIMEOUT)?;
         let message = message_of(&condition);
-        for fix in [EVENT_CONTROLS_LEVEL, ORIGIN_LEVEL, SCRIPTS_LEVEL, REFUSALS_LEVEL] {
+        for fix in [EVENT_CONTROLS_LEVEL, ORIGIN_LEVEL, SCRIPTS_LEVEL, REFUSALS_LEVEL, PACING_LEVEL] {
             let is_listed = message.contains(&format!("Protocol level {fix} "));
             ensure!(is_listed == (fix > level), "{message}");
         }

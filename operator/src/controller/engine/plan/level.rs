@@ -11,11 +11,11 @@ use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::hook::{GENERATOR_4, GENERATOR_4_LEVEL, GENERATOR_5, GENERATOR_5_LEVEL};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
-    ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
-    EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
-    NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, REFUSALS_LEVEL,
-    RESYNC_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL,
-    STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
+    ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings,
+    DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
+    NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL,
+    REFUSALS_LEVEL, RESYNC_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL,
+    SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::{generator, read_only, resync};
@@ -54,6 +54,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         newest_supported(fetched),
         generator::newest_level(fetched),
         request::level(&fetched.object).ok().flatten().filter(|level| *level > BASE_LEVEL),
+        excludes_paths(engine).then_some(BLOCKS_LEVEL),
         opts_in_to(engine, GENERATOR_5).then_some(GENERATOR_5_LEVEL),
         opts_in_to(engine, GENERATOR_4).then_some(GENERATOR_4_LEVEL),
         has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
@@ -142,6 +143,10 @@ fn records_calls(engine: &Engine) -> bool {
 
 fn ignores_state(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.state_ignore.is_empty())
+}
+
+fn excludes_paths(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.snapshot_exclude.is_empty())
 }
 
 fn hands_over(engine: &Engine) -> bool {
@@ -265,6 +270,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         ),
         (matches!(resync::pending(engine, fetched), Ok(Some(_))), RESYNC_LEVEL, "The resync does not begin"),
         (opts_in_to(engine, GENERATOR_5), GENERATOR_5_LEVEL, "Generator 5 does not take effect"),
+        (excludes_paths(engine), BLOCKS_LEVEL, "snapshot.volume.exclude does not take effect"),
         (true, requested, "The annotation decree.dev/protocol-level does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
@@ -322,6 +328,8 @@ pub(super) fn held(engine: &Engine, fetched: &Fetched, level: Option<u32>) -> Op
     let level = level.unwrap_or(BASE_LEVEL);
     let uses_handovers = hands_over(engine) && level >= HANDOVER_LEVEL;
     let uses_keys = has_keys(engine) && level >= CONCURRENCY_LEVEL;
+    let classes = &fetched.object.spec.agents;
+    let reads_state = classes.iter().any(|agent| agent.snapshot.is_some() || agent.app.state_check.is_some());
     let fixes = [
         (
             heartbeats(fetched).any(|heartbeat| heartbeat.needs_rules),
@@ -356,6 +364,8 @@ pub(super) fn held(engine: &Engine, fetched: &Fetched, level: Option<u32>) -> Op
         (uses_handovers, ORIGIN_LEVEL, "migrates the state once for all pods of a new revision"),
         (uses_keys, SCRIPTS_LEVEL, "lets commands with keys in scripts such as Cyrillic overlap"),
         (uses_handovers, REFUSALS_LEVEL, "halts a replay that accepts a command which its revision refused"),
+        (reads_state, PACING_LEVEL, "shortens and spaces the pauses for snapshots and state checks"),
+        (classes.iter().any(Agent::has_volume), BLOCKS_LEVEL, "stores only the changed blocks of a volume"),
     ];
     let reached = level.max(requested(fetched));
     let mut sentences = Vec::from_iter(request::level(&fetched.object).err());
@@ -469,6 +479,39 @@ pub(super) mod tests {
         let (level, alert) = next(&engine, &mixed, Some(14));
         assert!(level == Some(14) && alert.unwrap().message.contains("level 20. Waiting for opa-1."));
         assert_eq!(held(&engine, &mixed, level), None);
+    }
+
+    #[test]
+    fn level_21_is_offered_only_to_an_engine_whose_state_is_read() {
+        let with_class = |fields: &str| {
+            let mut state = agents(&[21, 21]);
+            state.object.spec.agents =
+                vec![serde_yaml::from_str(&format!("{{class: opa, {fields}}}")).unwrap()];
+            state
+        };
+        assert_eq!(held(&example(), &with_class("app: {port: 80}"), Some(20)), None);
+        for (fields, has_blocks) in [
+            ("app: {port: 80, stateCheck: {path: /all}}", false),
+            ("app: {port: 80}, snapshot: {http: {save: /a, load: /b}}", false),
+            ("app: {port: 80}, snapshot: {volume: {name: data}}", true),
+        ] {
+            let state = with_class(fields);
+            assert_held(&example(), &state, 20, 21);
+            assert_eq!(held(&example(), &state, Some(20)).unwrap().message.contains("blocks"), has_blocks);
+            assert_eq!(next(&example(), &requesting("21", state), Some(20)), (Some(21), None));
+        }
+    }
+
+    #[test]
+    fn excluded_paths_enter_the_settings_once_every_sidecar_has_level_21() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.snapshot_exclude = vec!["/*.log".into()];
+        assert_eq!(next(&engine, &agents(&[21, 21]), Some(20)), (Some(21), None));
+        let (level, alert) = next(&engine, &agents(&[21, 20]), Some(20));
+        assert!(level == Some(20) && alert.unwrap().message.starts_with("snapshot.volume.exclude"));
+        let count =
+            |level| engine.settings_at("c", Some(level)).classes["opa"].extensions.snapshot_exclude.len();
+        assert_eq!([20, 21].map(count), [0, 1]);
     }
 
     #[test]
@@ -653,7 +696,7 @@ pub(super) mod tests {
         hook.generator = GENERATOR_5;
         let mut engine = example();
         engine.classes[0].settings.extensions.deterministic = Some(hook);
-        assert_eq!(first_settings(&engine, &agents(&[])).level, Some(20));
+        assert_eq!(first_settings(&engine, &agents(&[])).level, Some(PROTOCOL_LEVEL));
         assert_eq!(next(&engine, &agents(&[20, 20]), Some(17)), (Some(20), None));
         let (level, alert) = next(&engine, &agents(&[20, 19]), Some(17));
         assert_eq!((level, alert.unwrap().reason), (Some(17), "ProtocolLevelPending"));

@@ -108,6 +108,7 @@ pub(super) fn agents(
             .chain(state_changed(&applying))
             .chain(disputed(&applying, view))
             .chain(volumes::volume_warnings(view))
+            .chain(paced(&live))
             .collect(),
     }
 }
@@ -116,6 +117,20 @@ fn slowest(live: &[&Heartbeat]) -> Option<SlowestAgent> {
     let active = live.iter().filter(|heartbeat| heartbeat.is_active());
     let positions = active.filter_map(|heartbeat| Some((heartbeat.position?, &heartbeat.pod)));
     positions.min().map(|(position, pod)| SlowestAgent { pod: pod.clone(), position: number(position.0) })
+}
+
+/// Gives the intervals of each class that is paced, according to its furthest agent.
+fn paced(live: &[&Heartbeat]) -> Option<Alert> {
+    let mut active: Vec<_> = live.iter().filter(|heartbeat| heartbeat.is_active()).collect();
+    active.sort_by_key(|heartbeat| heartbeat.position);
+    let mut classes = BTreeMap::new();
+    for heartbeat in active {
+        if let Some(report) = heartbeat.troubles.iter().find(|trouble| trouble.reason == reason::PACED) {
+            classes.insert(&heartbeat.class, format!("Class {}: {}", heartbeat.class, report.message));
+        }
+    }
+    let sentences: Vec<String> = classes.into_values().collect();
+    (!sentences.is_empty()).then(|| Alert { reason: reason::PACED, message: sentences.join(" ") })
 }
 
 fn suspects(suspect: &[&AgentView]) -> Option<Alert> {
@@ -332,6 +347,24 @@ mod tests {
         let pod = heartbeat.pod.clone();
         let class = heartbeat.class.clone();
         (uid.into(), AgentView { pod, class, liveness, heartbeat: Some(heartbeat), lasting: vec![] })
+    }
+
+    #[test]
+    fn paced_intervals_are_shown_until_the_configured_ones_apply_again() {
+        let messages = |check_ms| {
+            let mut intervals = decree_wire::pacing::Paced::default();
+            intervals.check_ms = check_ms;
+            let (uid, mut reporting) = agent("a", Liveness::Live, 9, 0);
+            reporting.heartbeat.as_mut().unwrap().troubles.extend(intervals.report());
+            let view = View { agents: [(uid, reporting)].into(), ..View::default() };
+            let alerts = agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts;
+            alerts.iter().map(|alert| format!("{}: {}", alert.reason, alert.message)).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            messages(Some(40_000)),
+            ["Paced: Class opa: To limit pauses, state checks are 40s apart."]
+        );
+        assert!(messages(None).is_empty());
     }
 
     #[test]

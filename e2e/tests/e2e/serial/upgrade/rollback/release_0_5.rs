@@ -13,7 +13,7 @@ use decree_e2e::{Namespace, TestCluster, install};
 use serde_json::{Value, json};
 
 use super::super::{TIMEOUT, upgrade_operator, with_release};
-use super::{add_keys_and_subscriptions, ensure_working_at, hand_over};
+use super::{add_keys_and_subscriptions, ensure_working_at, hand_over, run, wait_held};
 use crate::guarantees::handover::clients::Retries;
 use crate::guarantees::handover::fixture::{self, NEW_LIMIT, OLD_LIMIT, Workload, run_changed};
 use crate::guarantees::web::{self, ENGINE};
@@ -44,7 +44,7 @@ fn a_stateful_set_on_kafka_keeps_its_decisions_and_events() -> Result<()> {
                 ])?;
                 hand_over(rollout, NEW_LIMIT)?;
                 wait_sidecars(namespace, fixture::ENGINE, "sidecar")?;
-                ensure_working_at(rollout, RELEASE.level)?;
+                wait_held(rollout, RELEASE.level)?;
 
                 roll_back(namespace.cluster())?;
                 hand_over(rollout, OLD_LIMIT)?;
@@ -53,6 +53,12 @@ fn a_stateful_set_on_kafka_keeps_its_decisions_and_events() -> Result<()> {
             },
         )
     })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_volume_on_raft_survives_mixed_sidecars_a_rollback_and_the_change_to_blocks() -> Result<()> {
+    run(RELEASE, RELEASE.level, Workload::StatefulSet, Backend::Raft)
 }
 
 #[test]
