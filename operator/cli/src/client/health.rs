@@ -8,6 +8,7 @@ use kube::api::ListParams;
 pub(crate) mod engine;
 pub(crate) mod finding;
 mod pod;
+mod sizing;
 
 use super::cluster::{Cluster, refusal_code};
 use finding::Finding;

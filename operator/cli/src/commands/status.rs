@@ -8,6 +8,7 @@ use anyhow::Result;
 use decree_crds::engine::status::Digests;
 use decree_crds::engine::subscriptions::SubscriptionStatus;
 use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::pacing::Paced;
 use decree_wire::resync::Resynced;
 use decree_wire::rollout::RolloutReport;
 use jiff::Timestamp;
@@ -34,8 +35,9 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// the log's first settings, or if the snapshot of the last handover or resync is lost. The error then says
 /// what to do.
 ///
-/// Further lines cover imports, read-only mode, subscriptions, handovers and resyncs. With handovers, the
-/// column `REVISION` (`rollout` in JSON) marks each agent as `Active`, `Standby`, `Incoming` or `Retired`.
+/// Further lines cover paced intervals, imports, read-only mode, subscriptions, handovers and resyncs. With
+/// handovers, the column `REVISION` (`rollout` in JSON) marks each agent as `Active`, `Standby`, `Incoming` or
+/// `Retired`.
 ///
 /// An export has no agents, so with `--export` this command prints what `decree inspect` does.
 #[derive(Debug, clap::Args)]
@@ -64,6 +66,9 @@ struct Report {
     digests: Digests,
     agents: Vec<AgentReport>,
     snapshots: Vec<Snapshot>,
+    /// The intervals that pacing has lengthened, by class.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    paced: BTreeMap<String, Paced>,
     /// The earliest time that every agent can export. `None` if none has reported a limit.
     restorable_from: Option<Timestamp>,
     /// No agent of some class knows that time.
@@ -133,6 +138,7 @@ fn report(engine: Engine) -> Report {
         digests: engine.digests,
         agents: engine.agents.iter().map(agent_report).collect(),
         snapshots: engine.snapshots,
+        paced: paced_classes(&engine.agents),
         restorable_from: (engine.agents.iter())
             .filter_map(|agent| agent.status.as_ref().ok()?.snapshots.as_ref()?.restorable_from?)
             .max()
@@ -142,6 +148,14 @@ fn report(engine: Engine) -> Report {
         subscriptions: engine.subscriptions,
         conditions: engine.conditions,
     }
+}
+
+/// Takes each class's intervals from its furthest agent.
+fn paced_classes(agents: &[Agent]) -> BTreeMap<String, Paced> {
+    let mut statuses: Vec<_> = agents.iter().filter_map(|agent| agent.status.as_ref().ok()).collect();
+    statuses.retain(|status| status.is_active() && !status.paced.is_empty());
+    statuses.sort_by_key(|status| status.rank());
+    statuses.into_iter().filter_map(|status| Some((status.class.clone()?, status.paced))).collect()
 }
 
 fn is_restorable_unknown(agents: &[Agent]) -> bool {
@@ -191,6 +205,11 @@ fn describe(report: &Report) -> String {
         text += &format!("Restorable from: {time}\n");
     } else if agents.iter().any(|agent| agent.position.is_some()) {
         text += "Restorable from: the log's start\n";
+    }
+    for (class, paced) in &report.paced {
+        if let Some(Trouble { message, .. }) = paced.report() {
+            text += &format!("Pacing of {class}: {message}\n");
+        }
     }
     text += &describe_rollouts(agents);
     for SubscriptionStatus { name, events, backlog, refused, .. } in &report.subscriptions {
@@ -301,5 +320,16 @@ mod tests {
         );
         assert_eq!(last_column(&agents[2..]), ["DIGEST", "-"]);
         assert_eq!(describe_rollouts(&agents[2..]), "");
+    }
+
+    #[test]
+    fn only_a_paced_class_has_intervals_and_they_are_those_of_its_furthest_agent() {
+        let agents = [
+            json!({"class": "large", "replica": {"position": 9}, "paced": {"checkMs": 40_000}}),
+            json!({"class": "large", "replica": {"position": 2}, "paced": {"checkMs": 20_000}}),
+            json!({"class": "small"}),
+        ];
+        let paced = paced_classes(&agents.map(Agent::with_status));
+        assert_eq!(json!(paced), json!({"large": {"checkMs": 40_000}}));
     }
 }

@@ -3,12 +3,14 @@
 use anyhow::Result;
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_operator::model::{credentials, feature_files, subscriptions};
+use decree_wire::heartbeat::reason::PACED;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 
 use super::finding::{Finding, Level, manual};
 use super::pod::{blocked_restore, crash};
+use super::sizing;
 use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, group_conditions, recovery_offer, refusal_code};
 
@@ -171,6 +173,7 @@ impl Subject {
         }
         findings.extend(agents.iter().find_map(|agent| blocked_restore(&agent.pod)));
         findings.extend(self.readiness(agents));
+        findings.extend(sizing::check(engine, agents));
         if is_blocked {
             // These advise a restart, after which the pod would not come back.
             remove(&mut findings, &["PodsOutdated", "SidecarsOutdated", "ProtocolLevelPending"]);
@@ -237,6 +240,9 @@ impl Subject {
                  '{{\"spec\":{{\"readOnly\":false}}}}'`."
             );
             return Some(Finding::warning(reason, message, fix));
+        }
+        if type_ == PACED {
+            return Some(Finding::ok(message));
         }
         if type_ == subscriptions::CONDITION {
             let is_blocked = [subscriptions::BACKLOG_FULL, subscriptions::STALLED].contains(&reason.as_str());
@@ -329,7 +335,7 @@ mod tests {
         let findings = subject.diagnose(&engine, Some(&group), &[], is_blocked);
         findings
             .into_iter()
-            .map(|finding| format!("{:?} {}", finding.level, finding.reason.unwrap()))
+            .map(|finding| format!("{:?} {}", finding.level, finding.reason.unwrap_or(finding.message)))
             .collect()
     }
 
@@ -365,5 +371,10 @@ mod tests {
         let outdated = [condition("PodsOutdated", "True", "PodsOutdated", "Restart these pods.")];
         assert_eq!(diagnosed(&outdated, false), ["Warning PodsOutdated", "Warning NoAgents"]);
         assert_eq!(diagnosed(&outdated, true), ["Warning NoAgents"]);
+    }
+
+    #[test]
+    fn paced_intervals_are_shown_without_a_warning() {
+        assert_eq!(diagnosed(&[condition(PACED, "True", PACED, "40s apart")], false)[0], "Ok 40s apart");
     }
 }

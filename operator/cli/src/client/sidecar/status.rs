@@ -3,6 +3,7 @@
 
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{Digest, Refused, SkipFacts, Trouble, reason};
+use decree_wire::pacing::Paced;
 use decree_wire::position::Position;
 use decree_wire::resync::Resync;
 use decree_wire::rollout::{Role, RolloutReport};
@@ -29,6 +30,7 @@ pub(crate) struct Status {
     pub(crate) replica: Option<Replica>,
     pub(crate) proposals: Option<Proposals>,
     pub(crate) snapshots: Option<Snapshots>,
+    pub(crate) paced: Paced,
     pub(crate) events: Option<Events>,
     pub(crate) skip: SkipFacts,
     #[cfg(not(decree_quickstart))]
@@ -111,6 +113,12 @@ pub(crate) struct Snapshots {
     /// The position of the snapshot that the application was restored from.
     pub(crate) restored: Option<u64>,
     pub(crate) failed: u64,
+    /// The uncompressed size of the newest snapshot's state.
+    pub(crate) state_bytes: Option<u64>,
+    /// The size of the sidecar's volume.
+    pub(crate) volume_bytes: Option<u64>,
+    /// How long this agent took to save its last snapshot.
+    pub(crate) save_ms: Option<u64>,
     /// The earliest log time that can be exported, in milliseconds. `Some(None)` means the log's start, and `None`
     /// an unknown time.
     #[serde(deserialize_with = "present")]

@@ -119,7 +119,8 @@ fn add_claim(spec: &mut Value, name: &str, notes: &mut Vec<String>) {
     }
     claims.push(claim_template(name, &Value::Null));
     spec["volumeClaimTemplates"] = claims.into();
-    notes.push(format!("Each pod claims {STORAGE} of the default StorageClass for the log and the snapshots. Adjust that in workload.yaml."));
+    notes.push(format!("Each pod claims {STORAGE} of the default StorageClass for the log and the snapshots, which suits up to 1 GiB of \
+         state. Adjust that in workload.yaml, as in docs/reference/limits.md#sizing."));
 }
 
 /// A claim template with the size and StorageClass of `model`, which is a claim's spec or null.

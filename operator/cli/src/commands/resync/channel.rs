@@ -34,11 +34,8 @@ pub(super) async fn declared(source: &Source, name: &EngineName, class: &str) ->
                     && rollout.active.is_some()
                     && rollout.wanted != rollout.active
             });
-            let status = engine.status.unwrap_or_default();
-            let settings =
-                status.log.and_then(|log| log.settings).or(status.topic.and_then(|topic| topic.settings));
-            let level = settings.and_then(|settings| u32::try_from(settings.level?).ok());
-            (engine.spec, is_pending, level.unwrap_or(decree_wire::settings::BASE_LEVEL))
+            let level = crate::client::cluster::protocol_level(&engine);
+            (engine.spec, is_pending, level)
         }
         Source::Dev(root) => (local_spec(root)?, false, decree_wire::PROTOCOL_LEVEL),
         Source::Export(_) => bail!("an export has no running agents"),

@@ -1,0 +1,198 @@
+//! Warns before a class's state outgrows the sidecar's volume or `rollout.timeout`. No I/O.
+
+use std::time::Duration;
+
+use decree_crds::DecisionEngine;
+use decree_crds::engine::agents::Agent as Class;
+use decree_wire::rollout::Rollout;
+use decree_wire::settings::BLOCKS_LEVEL;
+
+use super::finding::Finding;
+use crate::client::agents::Agent;
+use crate::client::cluster::protocol_level;
+use crate::client::sidecar::status::Snapshots;
+use crate::util::output::size;
+
+/// Snapshots may take half of the volume, and a handover half of its timeout. The rest is for the log, the application's
+/// start and growth.
+const MARGIN: u32 = 2;
+/// Snapshots of blocks form two chains, each of which may be half dead. One more may be in progress.
+const MAX_BLOCK_COPIES: u64 = 5;
+/// Bytes of state per second of a handover's pause, with and without snapshots of blocks. See docs/benchmarks.md.
+const BLOCK_HANDOVER_RATE: u64 = 80 << 20;
+const WHOLE_HANDOVER_RATE: u64 = 32 << 20;
+/// The space that the kept copy of a volume leaves free.
+const COPY_RESERVE: u64 = 384 << 20;
+const SIZING_TABLE: &str = "docs/reference/limits.md#sizing";
+
+pub(super) fn check(engine: &DecisionEngine, agents: &[Agent]) -> Vec<Finding> {
+    let classes = &engine.spec.agents;
+    let volume = classes.iter().find_map(|class| check_volume(engine, class, agents));
+    let timeout = classes.iter().find_map(|class| check_timeout(engine, class, agents));
+    volume.into_iter().chain(timeout).collect()
+}
+
+fn check_volume(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
+    let needed = snapshot_space(engine, class, agents)?;
+    let volumes = reports(class, agents).filter_map(|(pod, report)| Some((report.volume_bytes?, pod)));
+    let (volume, pod) = volumes.min()?;
+    let for_snapshots = needed.saturating_mul(MARGIN.into());
+    let files = if has_blocks(engine, class) { state_size(class, agents).unwrap_or(0) } else { 0 };
+    let with_copy = needed.saturating_add(copy_space(files, volume));
+    let subject = format!("The sidecar's volume in pod {pod} has {}", size(volume));
+    let message = if for_snapshots > volume {
+        format!("{subject}, and snapshots can take {}.", size(needed))
+    } else if with_copy > volume {
+        format!(
+            "{subject}. Without room to copy {} of files, snapshots pause commands for longer.",
+            size(files)
+        )
+    } else {
+        return None;
+    };
+    let advised = size(for_snapshots.max(with_copy));
+    let fix = format!("Give each pod a spec.sidecar.volume of more than {advised}. See {SIZING_TABLE}.");
+    Some(Finding::warning("SidecarVolumeSmall", message, fix))
+}
+
+/// The free space that a sidecar needs before it keeps a copy of `files` bytes.
+fn copy_space(files: u64, volume: u64) -> u64 {
+    files.saturating_mul(9) / 4 + COPY_RESERVE.min(volume / 8 * 3)
+}
+
+/// The bytes that snapshots can take on the volume of an agent of `class`. `retain` gives way, so it does not count.
+fn snapshot_space(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<u64> {
+    let settings = engine.spec.snapshots.as_ref()?;
+    if settings.s3.is_some() {
+        return compressed_size(class, agents);
+    }
+    let whole_copies = u64::from(settings.keep.unsigned_abs()) + 1;
+    let space_of = |class: &Class| {
+        let copies =
+            if has_blocks(engine, class) { whole_copies.min(MAX_BLOCK_COPIES) } else { whole_copies };
+        Some(compressed_size(class, agents)?.saturating_mul(copies))
+    };
+    engine.spec.agents.iter().filter_map(space_of).reduce(u64::saturating_add)
+}
+
+fn check_timeout(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
+    let default = Duration::from_millis(Rollout::default().timeout_ms);
+    let timeout = class.handover()?.timeout.map_or(default, Duration::from);
+    let state = state_size(class, agents).or_else(|| compressed_size(class, agents))?;
+    let rate = if has_blocks(engine, class) { BLOCK_HANDOVER_RATE } else { WHOLE_HANDOVER_RATE };
+    // A slow disk or bucket affects every agent. One agent's slow save may be long past.
+    let save_ms = reports(class, agents).filter_map(|(_, report)| report.save_ms).min().unwrap_or(0);
+    let pause = Duration::from_secs(state / rate).max(Duration::from_millis(save_ms));
+    let advised = pause * MARGIN;
+    (advised > timeout).then(|| {
+        Finding::warning(
+            "RolloutTimeoutShort",
+            format!(
+                "A handover of class {}, with {} of state, can take {pause:.0?} plus the application's start. It is \
+                 aborted after {timeout:?}.",
+                class.class,
+                size(state)
+            ),
+            format!("Set the class's rollout.timeout to more than {advised:.0?}. See {SIZING_TABLE}."),
+        )
+    })
+}
+
+/// What each pod of `class` reports about snapshots.
+fn reports<'a>(class: &'a Class, agents: &'a [Agent]) -> impl Iterator<Item = (&'a str, &'a Snapshots)> {
+    agents.iter().filter_map(move |agent| {
+        let status = agent.status.as_ref().ok()?;
+        let report = status.snapshots.as_ref()?;
+        (status.class.as_ref() == Some(&class.class)).then_some((agent.name.as_str(), report))
+    })
+}
+
+fn state_size(class: &Class, agents: &[Agent]) -> Option<u64> {
+    reports(class, agents).filter_map(|(_, report)| report.state_bytes).max()
+}
+
+fn compressed_size(class: &Class, agents: &[Agent]) -> Option<u64> {
+    let snapshots = reports(class, agents).filter_map(|(_, report)| report.newest);
+    snapshots.max_by_key(|snapshot| snapshot.position).map(|newest| newest.bytes)
+}
+
+fn has_blocks(engine: &DecisionEngine, class: &Class) -> bool {
+    class.has_volume() && protocol_level(engine) >= BLOCKS_LEVEL
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    /// Two classes with volumes, at this protocol level.
+    fn engine(level: u32, snapshots: &Value, rollout: &Value) -> DecisionEngine {
+        let source = json!({"volume": {"name": "data"}});
+        let class =
+            |name| json!({"class": name, "app": {"port": 80}, "snapshot": source, "rollout": rollout});
+        let spec = json!({"snapshots": snapshots, "agents": [class("a"), class("b")]});
+        let log = json!({"incarnation": "one", "settings": {"position": 0, "hash": "", "level": level}});
+        from_value(json!({"metadata": {}, "spec": spec, "status": {"log": log}})).unwrap()
+    }
+
+    /// An agent whose state does not compress. The sizes are in MiB.
+    fn agent(class: &str, state: u64, volume: u64, save_ms: u64) -> Agent {
+        let snapshots = json!({
+            "newest": {"position": 1, "bytes": state << 20, "time": 0},
+            "stateBytes": state << 20, "volumeBytes": volume << 20, "saveMs": save_ms,
+        });
+        let status = from_value(json!({"class": class, "snapshots": snapshots})).unwrap();
+        Agent { pod: Pod::default(), name: format!("{class}-0"), status: Ok(status) }
+    }
+
+    fn reasons(engine: &DecisionEngine, agents: &[Agent]) -> String {
+        check(engine, agents).into_iter().filter_map(|finding| finding.reason).collect()
+    }
+
+    #[test]
+    fn a_growing_state_is_reported_until_it_has_a_larger_volume_or_a_bucket() {
+        let local = engine(21, &json!({}), &Value::Null);
+        assert_eq!(reasons(&local, &[agent("a", 100, 1024, 0)]), "");
+        let grown = [agent("a", 150, 1024, 0)];
+        assert_eq!(reasons(&local, &grown), "SidecarVolumeSmall");
+        assert_eq!(reasons(&local, &[agent("a", 150, 2048, 0)]), "");
+        let with_bucket = engine(21, &json!({"s3": {"bucket": "b"}}), &Value::Null);
+        assert_eq!(reasons(&with_bucket, &grown), "");
+        assert_eq!(reasons(&with_bucket, &[agent("a", 600, 1024, 0)]), "SidecarVolumeSmall");
+    }
+
+    #[test]
+    fn a_volume_without_room_for_the_kept_copy_is_reported() {
+        let with_bucket = engine(21, &json!({"s3": {"bucket": "b"}}), &Value::Null);
+        let findings = check(&with_bucket, &[agent("a", 300, 1024, 0)]);
+        assert!(findings[0].message.ends_with("pause commands for longer."), "{findings:?}");
+        assert_eq!(reasons(&with_bucket, &[agent("a", 300, 2048, 0)]), "");
+    }
+
+    #[test]
+    fn a_member_needs_space_for_every_class() {
+        let agents = [agent("a", 500, 10_240, 0), agent("b", 1, 1024, 0)];
+        let findings = check(&engine(21, &json!({}), &Value::Null), &agents);
+        assert!(findings[0].message.contains("in pod b-0 "), "{findings:?}");
+    }
+
+    #[test]
+    fn kept_snapshots_share_their_blocks_from_level_21() {
+        let at =
+            |level| reasons(&engine(level, &json!({"keep": 20}), &Value::Null), &[agent("a", 50, 1024, 0)]);
+        assert_eq!([20, 21].map(at), ["SidecarVolumeSmall", ""]);
+    }
+
+    #[test]
+    fn a_large_state_or_a_slow_save_is_reported_until_the_timeout_is_raised() {
+        let with = |rollout: Value| engine(21, &json!({}), &rollout);
+        assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &[agent("a", 1024, 10_240, 5000)]), "");
+        for agents in [[agent("a", 10_240, 1 << 20, 0)], [agent("a", 10, 1024, 70_000)]] {
+            assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &agents), "RolloutTimeoutShort");
+            assert_eq!(reasons(&with(json!({"strategy": "Handover", "timeout": "10m"})), &agents), "");
+            assert_eq!(reasons(&with(Value::Null), &agents), "");
+        }
+    }
+}
