@@ -115,7 +115,7 @@ async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
     spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
     generator::inherit(&mut spec.engine.spec, &state, export.as_ref().map(|export| &export.summary));
-    state.save_spec(&portable::spec(&spec.engine.spec))?;
+    state.save_spec(&portable::spec(&spec.engine))?;
     spec.compare_files(state.saved.has_web_defaults() || options.state_in_dir);
     let hook_warnings = hook::warnings(&spec);
     spec.notices.extend(hook_warnings);

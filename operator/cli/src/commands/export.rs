@@ -71,7 +71,7 @@ async fn produce(
     match source {
         Source::Engine(name) => {
             let engine = Box::pin(cluster::Engine::find(target, &name)).await?;
-            request.spec = Some(portable::spec(engine.spec()));
+            request.spec = Some(portable::spec(engine.object()));
             Box::pin(engine.export(request)).await?.copy_to(out).await
         }
         Source::Bucket(name, mut s3) => {

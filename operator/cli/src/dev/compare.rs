@@ -62,9 +62,7 @@ async fn compare_states(
         let watched = statuses.clone();
         let comparison = async {
             match launch.compares_files {
-                true => {
-                    files::run(agents, &launch.settings.extensions.state_ignore, watched, reports, true).await
-                }
+                true => files::run(agents, launch, watched, reports, true).await,
                 false => state::run(agents, &launch.settings, watched, reports).await,
             }
         };

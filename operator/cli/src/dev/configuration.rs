@@ -83,6 +83,8 @@ pub(super) struct Launch {
     pub(super) has_state_check: bool,
     /// Whether that check compares the application's files.
     pub(super) compares_files: bool,
+    /// The configured interval of that comparison.
+    pub(super) file_check_ms: Option<u64>,
     /// The engine's upstreams, each with whether its calls are recorded.
     pub(super) upstreams: BTreeMap<String, bool>,
     pub(super) version: u32,
@@ -195,6 +197,7 @@ impl Configuration {
                     .collect(),
                 has_state_check: class.app.state_check.is_some() || compares_files(&object, class),
                 compares_files: compares_files(&object, class),
+                file_check_ms: extensions.file_checks.get(&local.name).copied(),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
                 environment: variables

@@ -64,7 +64,9 @@ pub(super) fn set_rules(options: &Options, class: &mut Value) {
 fn add_snapshot_source(export: &Export, class: &mut Value) -> Result<()> {
     let name = class.get("class").and_then(Value::as_str).unwrap_or_default();
     match export.snapshot(name).map(|snapshot| snapshot.source.as_str()) {
-        Some("volume") => class["snapshot"] = json!({"volume": {"name": "data"}}),
+        Some("volume") if class.pointer("/snapshot/volume").is_none() => {
+            class["snapshot"] = json!({"volume": {"name": "data"}});
+        }
         Some("http") if class.pointer("/snapshot/http").is_none() => bail!(
             "the export has a state that the application must load, but does not say at which path. Pass a manifest \
              with spec.snapshots and agents[].snapshot.http, with -f."

@@ -68,6 +68,7 @@ impl LastRun {
             concurrency: later.concurrency.or(run.concurrency),
             state_check: later.state_check.or(run.state_check),
             state_check_ignore: [run.state_check_ignore, later.state_check_ignore].concat(),
+            snapshot_exclude: [run.snapshot_exclude, later.snapshot_exclude].concat(),
             handover: run.handover || later.handover,
             first_pod: run.first_pod || later.first_pod,
             upstream: [upstream, later.upstream].concat(),

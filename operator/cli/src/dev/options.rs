@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use decree_crds::engine::agents::Exception;
 use decree_wire::digest_ignore::is_pointer;
-use decree_wire::file_state::VOLUME;
+use decree_wire::file_state::{VOLUME, exclusion_error};
 use decree_wire::hook::Runtime;
 use decree_wire::key::{KeySource, MAX_CONCURRENCY};
 use http::HeaderName;
@@ -183,8 +183,8 @@ pub(crate) struct SpecFlags {
     /// Compare the copies' responses to a GET of this path, which should return the whole state. The word
     /// volume compares their files instead [default with snapshot.volume]
     ///
-    /// Sets `app.stateCheck` or `app.volumeCheck`, with a check every second. The default does not apply to a
-    /// state directory of 0.4.0 or earlier.
+    /// Sets `app.stateCheck` or `app.volumeCheck`, with a check every second, or less often if checks are slow.
+    /// The default does not apply to a state directory of 0.4.0 or earlier.
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     pub(super) state_check: Option<String>,
     /// Leave this JSON field, file, table or column out of the state check: '/runs/*/duration', '/*.log' or
@@ -193,6 +193,12 @@ pub(crate) struct SpecFlags {
     /// Sets `app.stateCheckIgnore`.
     #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
     pub(super) state_check_ignore: Vec<String>,
+    /// Leave this file or directory out of snapshots and the comparison of files, so that a restored copy lacks
+    /// it: '/*.log' or /cache. Repeat it for several
+    ///
+    /// Sets `snapshot.volume.exclude`.
+    #[arg(long, value_name = "PATH", value_parser = parse_exclusion)]
+    pub(super) snapshot_exclude: Vec<String>,
     /// Hand the state over to each new version, without a replay. `decree dev` starts one at SIGHUP. Needs
     /// snapshot.http or snapshot.volume
     ///
@@ -358,6 +364,13 @@ fn parse_header(text: &str) -> Result<String, &'static str> {
 
 pub(super) fn parse_pointer(text: &str) -> Result<String, &'static str> {
     is_pointer(text).then(|| text.into()).ok_or("expected a JSON pointer, such as /elapsed or '/rows/*/ms'")
+}
+
+fn parse_exclusion(text: &str) -> Result<String, String> {
+    match exclusion_error(text) {
+        Some(error) => Err(format!("the path {error}")),
+        None => Ok(text.into()),
+    }
 }
 
 fn parse_path(text: &str) -> Result<String, &'static str> {

@@ -30,6 +30,7 @@ pub(super) fn are_set(options: &SpecFlags) -> bool {
         || options.concurrency.is_some()
         || extends_lists
         || !options.state_check_ignore.is_empty()
+        || !options.snapshot_exclude.is_empty()
 }
 
 /// `class` is a valid entry of `spec.agents`. Lists are extended, and other fields are replaced.
@@ -69,6 +70,13 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
         compare_files_by_default(class);
         ensure!(has_state_check(class), "--state-check-ignore needs --state-check PATH");
         extend(&mut class["app"]["stateCheckIgnore"], &options.state_check_ignore);
+    }
+    if !options.snapshot_exclude.is_empty() {
+        ensure!(
+            class.pointer("/snapshot/volume").is_some_and(Value::is_object),
+            "--snapshot-exclude needs a class with snapshot.volume. In decree dev, pass --state-in-dir."
+        );
+        extend(&mut class["snapshot"]["volume"]["exclude"], &options.snapshot_exclude);
     }
     if let Some(limit) = options.concurrency {
         let mode = if class["replicate"].is_object() { "replicate" } else { "apply" };
@@ -208,6 +216,7 @@ mod tests {
             "--key=json:id",
             "--concurrency=0",
             "--state-check=state",
+            "--snapshot-exclude=logs",
             "--store-header=a:b",
             "--digest-ignore=elapsed",
             "--except=/method",
@@ -225,5 +234,15 @@ mod tests {
         assert!(applied("--state-check-ignore /b", class.clone()).is_err());
         let class = applied("--state-check /all --state-check-ignore /b", class).unwrap();
         assert_eq!(class["app"]["stateCheckIgnore"], json!(["/a", "/b"]));
+    }
+
+    #[test]
+    fn excluded_paths_are_added_and_need_a_volume() {
+        assert!(
+            applied("--snapshot-exclude /b", json!({})).unwrap_err().to_string().contains("--state-in-dir")
+        );
+        let class = json!({"snapshot": {"volume": {"name": "data", "exclude": ["/a"]}}});
+        let class = applied("--snapshot-exclude /b --state-check-ignore /c", class).unwrap();
+        assert_eq!(class["snapshot"]["volume"]["exclude"], json!(["/a", "/b"]));
     }
 }

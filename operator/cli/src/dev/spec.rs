@@ -6,6 +6,7 @@ use decree_crds::engine::consensus_group::ConsensusGroupRef;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine, labels};
 use decree_operator::model::credentials::{self, Data, Secrets};
 use decree_operator::model::feature_files;
+use decree_operator::model::spellings::compares_files;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
@@ -35,6 +36,8 @@ pub(super) struct LocalClass {
     /// The copies, and the spare that an only copy needs for a handover.
     pub(super) agents: u8,
     pub(super) listen: String,
+    /// Whether a manifest says when the files are compared, and no flag overrides that.
+    keeps_volume_check: bool,
 }
 
 impl LocalSpec {
@@ -51,8 +54,9 @@ impl LocalSpec {
         };
         let engines = objects.iter().filter(|object| object.kind() == ENGINE).collect();
         let object = choose(engines, |object| object.name(), options.engine.as_deref(), "engine")?;
-        let declared = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
-        let mut classes = local_classes(&declared, options)?;
+        let original = object.engine().map_err(|errors| invalid(object, &errors))?;
+        let mut classes = local_classes(&original, options)?;
+        let declared = original.spec.agents;
         export.map_or(Ok(()), |export| ensure_exported(&classes, &declared, export))?;
 
         let mut changed =
@@ -119,11 +123,15 @@ impl LocalSpec {
         Ok(spec)
     }
 
-    /// Compares the files of each class that asks for it, continuously. `by_default` includes every class that has a
-    /// snapshot volume and no other state check.
+    /// Compares the files of each class that asks for it, continuously unless its manifest has the check. The sidecars
+    /// space slow checks further apart. `by_default` includes every class that has a snapshot volume and no other state
+    /// check.
     pub(super) fn compare_files(&mut self, by_default: bool) {
         let mut additions = self.engine.spec_additions();
-        for agent in &mut self.engine.spec.agents {
+        for (agent, class) in self.engine.spec.agents.iter_mut().zip(&self.classes) {
+            if class.keeps_volume_check {
+                continue;
+            }
             let added = &mut additions.agent_mut(&agent.class).app;
             let is_default = by_default && agent.has_volume() && agent.app.state_check.is_none();
             if is_default || agent.compares_files() || added.volume_check.is_some() {
@@ -186,7 +194,7 @@ impl LocalSpec {
 }
 
 /// The classes of `--run` in the flags' order, or else the one that the trailing command runs.
-fn local_classes(declared: &[Agent], options: &Options) -> Result<Vec<LocalClass>> {
+fn local_classes(engine: &DecisionEngine, options: &Options) -> Result<Vec<LocalClass>> {
     let mut runs: Vec<_> =
         options.run.iter().map(|run| (Some(run.name.as_str()), run.value.clone())).collect();
     if runs.is_empty() {
@@ -194,17 +202,23 @@ fn local_classes(declared: &[Agent], options: &Options) -> Result<Vec<LocalClass
     }
     let mut classes: Vec<LocalClass> = Vec::new();
     for (index, (wanted, program)) in runs.into_iter().enumerate() {
-        let name = match choose(declared.iter().collect(), |agent| &agent.class, wanted, "class") {
+        let agent = match choose(engine.spec.agents.iter().collect(), |agent| &agent.class, wanted, "class") {
             Err(error) if wanted.is_none() => {
                 bail!("{error}. To run several, pass --run CLASS=COMMAND for each.")
             }
-            chosen => chosen?.class.clone(),
+            chosen => chosen?,
         };
+        let name = agent.class.clone();
+        let has_flags = options.class.as_ref().is_none_or(|class| *class == name);
+        let overrides_check = options.check_replay || has_flags && options.fields.state_check.is_some();
         ensure!(classes.iter().all(|class| class.name != name), "class {name} has more than one --run");
         classes.push(LocalClass {
             copies: options.agents(&name),
             agents: options.agents(&name),
             listen: options.listen(&name, index),
+            keeps_volume_check: !options.filename.is_empty()
+                && compares_files(engine, agent)
+                && !overrides_check,
             name,
             program,
         });
@@ -335,7 +349,40 @@ fn read_secrets(engine: &DecisionEngine, objects: &[Object], secrets: &mut Secre
 
 #[cfg(test)]
 mod tests {
-    use super::{DecisionEngine, localize};
+    use decree_operator::model::extensions;
+    use decree_wire::file_state::implies_under_load;
+
+    use super::{DecisionEngine, LocalSpec, Options, localize};
+
+    /// The interval in milliseconds, and whether it applies under load, for a manifest with these fields in `app`.
+    fn volume_check(app: &str, flags: &[&str]) -> (u64, bool) {
+        let manifest = format!(
+            "{{apiVersion: decree.dev/v1alpha1, kind: DecisionEngine, metadata: {{name: e}}, spec: {{\
+             consensusGroup: {{name: e}}, snapshots: {{}}, agents: [{{\
+             class: a, app: {{port: 80, {app}}}, apply: {{path: /}}, snapshot: {{volume: {{name: data}}}}}}]}}}}"
+        );
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("engine.yaml");
+        std::fs::write(&file, format!("---\n{manifest}")).unwrap();
+        let options = Options::of(&[flags, &["-f", file.to_str().unwrap(), "--", "app"]].concat()).unwrap();
+        let mut spec = LocalSpec::of(&options, None, |_| {}).unwrap();
+        spec.compare_files(true);
+        let rendered = extensions::render(&spec.engine);
+        let every_ms = rendered.file_checks["a"];
+        (every_ms, rendered.file_checks_under_load.get("a").copied().unwrap_or(implies_under_load(every_ms)))
+    }
+
+    #[test]
+    fn a_manifests_volume_check_applies_unless_a_flag_overrides_it() {
+        assert_eq!(volume_check("volumeCheck: {}", &[]), (10_000, false));
+        assert_eq!(volume_check("volumeCheck: {every: 1m, underLoad: true}", &[]), (60_000, true));
+        assert_eq!(volume_check("stateCheck: {path: volume}", &["--state-check-ignore=/a"]), (10_000, false));
+        for flag in ["--check-replay", "--state-check=volume"] {
+            assert_eq!(volume_check("volumeCheck: {every: 1h}", &[flag]), (1000, true), "{flag}");
+        }
+        assert_eq!(volume_check("", &[]), (1000, true));
+        assert_eq!(volume_check("", &["--state-check-ignore=/a"]), (1000, true));
+    }
 
     #[test]
     fn jwts_are_verified_locally_only_if_they_have_their_own_issuer() {

@@ -1,15 +1,16 @@
 //! The part of an engine's spec that an export carries, so that `decree dev` and `decree replay` need no manifest.
 
-use decree_crds::engine::DecisionEngineSpec;
+use decree_crds::DecisionEngine;
 use serde_json::{Value, json};
 
 /// The discard port, so that a local run reaches no real upstream.
 const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
 
-/// Reduces `spec` to what a local run needs. The result has no backend, and names no Secret, host or Service.
+/// Reduces the engine's spec to what a local run needs. The result has no backend, and names no Secret, host or Service.
 ///
-/// It has none of the spec's additions, so earlier releases can read it. A local run has its own defaults for those.
-pub(crate) fn spec(spec: &DecisionEngineSpec) -> Value {
+/// Of the spec's additions, it has only the excluded paths. A local run has its own defaults for the others.
+pub(crate) fn spec(engine: &DecisionEngine) -> Value {
+    let spec = &engine.spec;
     let mut agents = spec.agents.clone();
     for agent in &mut agents {
         agent.app.deliver_headers = None;
@@ -22,6 +23,12 @@ pub(crate) fn spec(spec: &DecisionEngineSpec) -> Value {
         }
     }
     let mut portable = json!({"agents": agents});
+    for (index, agent) in agents.iter().enumerate() {
+        let excluded = engine.spec_additions().agent(&agent.class).snapshot.volume.exclude;
+        if !excluded.is_empty() {
+            portable["agents"][index]["snapshot"]["volume"]["exclude"] = json!(excluded);
+        }
+    }
     if let Some(version) = spec.version {
         portable["version"] = json!(version);
     }
@@ -64,6 +71,7 @@ mod tests {
             "upstreams": [{"name": "risk", "url": "https://private", "record": true, "headers": {"secret": secret}}],
             "agents": [{
                 "class": "opa",
+                "snapshot": {"volume": {"name": "data", "exclude": ["/*.log"]}},
                 "rollout": {"strategy": "Handover", "revision": "private"},
                 "app": {"port": 8181, "deliverHeaders": {"secret": secret}},
                 "replicate": {
@@ -73,10 +81,12 @@ mod tests {
                 },
             }],
         });
-        let mut reduced = super::spec(&serde_json::from_value(spec).unwrap());
+        let mut reduced =
+            super::spec(&serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap());
         assert!(!reduced.to_string().contains("private"), "{reduced}");
         let agents = reduced.as_object_mut().unwrap().remove("agents").unwrap();
         assert_eq!(agents[0]["replicate"]["rules"][0]["pathPrefix"], "/v1/");
+        assert_eq!(agents[0]["snapshot"]["volume"]["exclude"], json!(["/*.log"]));
         let upstream = json!({"name": "risk", "url": UNREACHABLE_URL, "record": true});
         assert_eq!(reduced, json!({"version": 2, "snapshots": {}, "upstreams": [upstream]}));
     }

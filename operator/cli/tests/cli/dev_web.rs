@@ -124,6 +124,31 @@ fn files_that_differ_from_the_start_name_first_pod_and_then_pass_the_replay_chec
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
+fn an_excluded_file_is_neither_compared_nor_restored_but_an_ignored_one_is_restored() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--snapshot-exclude=/*.log", "--state-check-ignore=/notes"];
+    let session = launch(&directory, &class_with_volume(), &flags).ready().unwrap();
+    let agents = session.agents().unwrap();
+    let file =
+        |agent: &Agent, name: &str| directory.path().join("state").join(&agent.name).join("files").join(name);
+    for agent in &agents {
+        for name in ["access.log", "notes"] {
+            std::fs::write(file(agent, name), &agent.name).unwrap();
+        }
+    }
+    post(&session, "/bookings", "1");
+    wait_equal_files(&session);
+    hand_over(&session);
+    wait_output(&session, "every copy runs revision 2");
+    wait_bookings(&session, &json!([["prompt", 0]]));
+    for agent in &agents {
+        assert!(!file(agent, "access.log").exists() && file(agent, "notes").exists(), "{}", agent.name);
+    }
+    assert!(!session.output().contains("DIVERGED") && !session.output().contains("StateChanged"));
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
 fn the_next_command_and_a_handover_wait_for_work_after_a_response() {
     let directory = tempfile::tempdir().unwrap();
     let session = launch(&directory, &class_with_volume(), &[]).ready().unwrap();

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_crds::DecisionEngine;
-use decree_crds::engine::DecisionEngineSpec;
 use decree_sidecar::backup::Request;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
@@ -35,8 +34,8 @@ impl Engine {
         Ok(Self { cluster, object })
     }
 
-    pub(crate) fn spec(&self) -> &DecisionEngineSpec {
-        &self.object.spec
+    pub(crate) fn object(&self) -> &DecisionEngine {
+        &self.object
     }
 
     pub(crate) async fn export(&self, mut request: Request) -> Result<Download> {
@@ -44,7 +43,7 @@ impl Engine {
         if request.until.is_none() && is_becoming_read_only(&self.object) {
             Box::pin(self.wait_until_read_only()).await?;
         }
-        if self.spec().events.is_some() {
+        if self.object.spec.events.is_some() {
             request.cursors = Box::pin(self.cursors()).await?;
         }
         let attempt = async || {
@@ -82,7 +81,8 @@ impl Engine {
         let deadline = Instant::now() + CURSOR_TIMEOUT;
         loop {
             let cursors = highest_cursors(&agents);
-            let mut behind: Vec<_> = self.spec().agents.iter().map(|agent| agent.class.as_str()).collect();
+            let mut behind: Vec<_> =
+                self.object.spec.agents.iter().map(|agent| agent.class.as_str()).collect();
             behind.retain(|class| cursors.get(*class).map(|cursor| cursor.0) <= reached);
             if behind.is_empty() {
                 return Ok(cursors);

@@ -15,7 +15,9 @@ use super::state::{Copies, first_difference, state_of};
 use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
+use crate::dev::configuration::Launch;
 use crate::dev::console::announce;
+use crate::dev::overrides::STATE_CHECK_INTERVAL;
 use crate::render::compare::difference::{Difference, Place, with_wildcards};
 
 /// Limits on the parts in one run, and on those whose rows one report shows.
@@ -26,7 +28,7 @@ const MAX_READS: usize = 4;
 /// How often to look for a moment at which both copies are at the same position.
 const ROW_ATTEMPTS: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
-/// A state check's result reaches the comparison within this time.
+/// At the default interval, a state check's result reaches the comparison within this time.
 const CHECK_DELAY: Duration = Duration::from_secs(3);
 
 const H2_ADVICE: &str = "A snapshot lacks what H2 holds in memory. Give its sequences and identity columns NO CACHE, and \
@@ -35,11 +37,12 @@ const H2_ADVICE: &str = "A snapshot lacks what H2 holds in memory. Give its sequ
 /// Reports the parts that differ. Unless `is_continuous`, it returns after the first report.
 pub(super) async fn run(
     agents: &[Agent],
-    pointers: &[String],
+    launch: &Launch,
     mut statuses: watch::Receiver<Statuses>,
     reports: &Reports,
     is_continuous: bool,
 ) {
+    let pointers = &launch.settings.extensions.unhashed();
     let mut last_equal = None;
     let mut handled = None;
     // Each reported part, and how often to look again for a row that differs. A later command can make them equal.
@@ -51,7 +54,7 @@ pub(super) async fn run(
         let is_new = |all: &Statuses| {
             report_uncompared(all, reports);
             if are_equal(all) {
-                last_equal = Some(SystemTime::now());
+                last_equal = Some(SystemTime::now() - added_delay(launch, all));
             }
             first_difference(agents, all).is_some_and(|copies| Some(hashes(&copies)) != handled)
         };
@@ -102,6 +105,13 @@ pub(super) async fn run(
             return;
         }
     }
+}
+
+/// How much older a result can be than at the default interval.
+fn added_delay(launch: &Launch, statuses: &Statuses) -> Duration {
+    let paced = statuses.iter().flatten().filter_map(|status| status.paced.check_ms);
+    let interval_ms = paced.chain(launch.file_check_ms).max().unwrap_or(0);
+    Duration::from_millis(interval_ms).saturating_sub(STATE_CHECK_INTERVAL)
 }
 
 /// Whether several agents have checked their state, and all with the same result.

@@ -94,10 +94,10 @@ fn describe_coverage(class: &Class<'_>, fresh: &Agent) -> String {
     let launch = class.launch;
     let responses = if launch.settings.has_digest() { "the responses and " } else { "" };
     if launch.compares_files {
+        let unhashed = launch.settings.extensions.unhashed();
         let statuses = class.statuses.borrow();
         let stores = statuses.last().into_iter().flatten().flat_map(Status::uncompared_files);
-        let unseen: String =
-            stores.chain(&launch.settings.extensions.state_ignore).map(|name| format!(", {name}")).collect();
+        let unseen: String = stores.chain(&unhashed).map(|name| format!(", {name}")).collect();
         return format!(
             "Compared: {responses}the files in {{dir}}. Not compared: the application's memory{unseen}."
         );
@@ -211,8 +211,7 @@ impl Check<'_> {
             let compared =
                 commands::compare_range(agents, launch, statuses.subscribe(), reports, positions).await;
             if !has_equal_state && launch.compares_files {
-                let pointers = &launch.settings.extensions.state_ignore;
-                files::run(agents, pointers, statuses.subscribe(), reports, false).await;
+                files::run(agents, launch, statuses.subscribe(), reports, false).await;
             } else if !has_equal_state {
                 state::run(agents, &launch.settings, statuses.subscribe(), reports).await;
             }

@@ -74,3 +74,20 @@ fn none_of_several_writable_claims_is_chosen() {
     assert_script(directory.path(), INIT, 0, "several claims (more, data)");
     assert_script(directory.path(), VALIDATE, 1, "FAIL  StateOutlivesPod");
 }
+
+#[test]
+fn the_excluded_paths_of_the_last_run_are_deployed() {
+    let directory = directory_with(&with_claim(""));
+    let run =
+        json!({"format": 1, "flags": ["--replicate=PUT /", "--state-in-dir", "--snapshot-exclude=/*.log"]});
+    std::fs::write(directory.path().join("flags.json"), run.to_string()).unwrap();
+    assert_script(
+        directory.path(),
+        &format!("{INIT} --from-dev . --snapshot-exclude /cache"),
+        0,
+        "Wrote engine",
+    );
+    assert_script(directory.path(), VALIDATE, 0, "is valid");
+    let [_group, _writer, engine] = written(&directory, "engine.yaml");
+    assert_eq!(engine["spec"]["agents"][0]["snapshot"]["volume"]["exclude"], json!(["/*.log", "/cache"]));
+}
