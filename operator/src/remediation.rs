@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | pods, heartbeats | [`evict`], [`backoff`] | The next pod to evict, and what blocks the others |
 //! | heartbeats | [`poison`] | Commands that crash the application in successive pods |
-//! | heartbeats | `lag` | Agents to restart because they do not keep up with the log |
+//! | heartbeats | `lag`, `slow_pods` | Agents to restart because they do not keep up with the log |
 //! | pods, heartbeats, workloads | `rollout` | Evictions of inactive agents, which let a rollout finish |
 //! | pods | [`uninjected`] | Labeled pods without a sidecar |
 //! | budgets, policies | [`protection`] | PodDisruptionBudgets and NetworkPolicies to apply or delete |
@@ -29,5 +29,6 @@ pub mod outdated;
 pub mod poison;
 pub mod protection;
 pub(crate) mod rollout;
+mod slow_pods;
 pub mod uninjected;
 pub mod volumes;

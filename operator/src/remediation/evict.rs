@@ -181,7 +181,7 @@ fn decide_class(
         let Some(cause) = cause_of(pod).cloned() else { continue };
         let uid = uid(pod);
         let name = pod.name_any();
-        let blocker = match check_blockers(pod, &uid, history, now) {
+        let blocker = match check_blockers(pod, &uid, &cause, history, now) {
             Err(Blocker { why, retry_after }) => {
                 decision.again = [decision.again, retry_after].into_iter().flatten().min();
                 Some(why)
@@ -244,6 +244,7 @@ struct Blocker {
 fn check_blockers<'a>(
     pod: &'a Pod,
     uid: &str,
+    cause: &Cause,
     history: &EvictionHistory,
     now: Instant,
 ) -> Result<&'a OwnerReference, Blocker> {
@@ -251,6 +252,11 @@ fn check_blockers<'a>(
         let why = "no controller owns the pod, so you must delete and re-create it yourself";
         return Err(Blocker { why: why.to_owned(), retry_after: None });
     };
+    if cause.lag.is_some()
+        && let Some(why) = history.slow_pods.reason_to_spare(uid, &owner.uid)
+    {
+        return Err(Blocker { why, retry_after: None });
+    }
     if let Some((Some(remaining), why)) = history.refusal(uid, now) {
         return Err(Blocker { why: why.to_owned(), retry_after: Some(remaining) });
     }

@@ -9,6 +9,7 @@ use kube::ResourceExt;
 
 use super::backoff::Backoff;
 use super::poison::Attempts;
+use super::slow_pods::SlowPods;
 use crate::kubernetes::pods;
 use crate::model::spec::Engine;
 
@@ -51,6 +52,8 @@ pub struct EvictionHistory {
     groups_listed_at: Option<Instant>,
     /// Delivery attempts counted across successive pods.
     pub(crate) attempts: Attempts,
+    /// Evictions for lag, counted across successive pods.
+    pub(crate) slow_pods: SlowPods,
 }
 
 impl EvictionHistory {
@@ -67,6 +70,7 @@ impl EvictionHistory {
     /// too slow becomes ready before it falls behind.
     pub(crate) fn record_lag_eviction(&mut self, pod: &str, owner: &str, now: Instant) {
         self.ready.remove(pod);
+        self.slow_pods.record_eviction(pod, owner, now);
         self.record_eviction(pod, owner, now);
     }
 

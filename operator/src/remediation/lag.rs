@@ -1,7 +1,7 @@
 //! Selects the agents to restart for lag, from those whose lag the failure detector reports as sustained.
 //! No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use decree_wire::heartbeat::{Heartbeat, reason};
@@ -11,6 +11,9 @@ use super::detector::lag_window::{SustainedLag, lag_of};
 use super::detector::suspect::{AgentView, Liveness, View};
 use super::evict::Cause;
 use crate::model::spec::{Class, Engine};
+
+#[cfg(test)]
+mod slow_pod_tests;
 
 /// Requeue delay while an agent has a sustained lag. Nothing else triggers a reconcile when its delivery
 /// becomes overdue, or when the rest of its class catches up.
@@ -40,6 +43,15 @@ pub(crate) fn evictions(engine: &Engine, view: &View, backend_up: bool) -> BTree
     view.lagging.iter().filter_map(|(uid, sustained)| Some((uid.clone(), cause(uid, sustained)?))).collect()
 }
 
+/// The pod UIDs of the agents that fall behind although their applications finish commands.
+pub(crate) fn slow_agents(engine: &Engine, view: &View) -> BTreeSet<String> {
+    let is_slow = |agent: &AgentView| {
+        let class = engine.classes.iter().find(|class| class.name == agent.class);
+        class.zip(agent.heartbeat.as_ref()).is_some_and(|(class, heartbeat)| !is_overdue(class, heartbeat))
+    };
+    view.lagging.keys().filter(|uid| view.agents.get(*uid).is_some_and(is_slow)).cloned().collect()
+}
+
 /// Whether at least half of the class is known to keep up. Otherwise the load or the backend is the likely
 /// cause, and a restart would only remove capacity. This also protects the only active agent of a class.
 fn class_keeps_up(class: &Class, view: &View, max_lag: Duration) -> bool {
@@ -54,10 +66,13 @@ fn class_keeps_up(class: &Class, view: &View, max_lag: Duration) -> bool {
 /// Whether the lag may come from a delivery that is allowed to take this long. After such a delivery, the agent
 /// gets a whole window to start catching up.
 fn is_excused(class: &Class, heartbeat: &Heartbeat, sustained: &SustainedLag) -> bool {
-    let overdue = heartbeat.delivery_ms.is_some_and(|age| Duration::from_millis(age) >= class.overdue_after)
-        || heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::APPLICATION_OVERDUE);
     // Older sidecars do not report the age of a delivery.
-    !overdue && (sustained.slow_delivery || heartbeat.level < SNAPSHOT_LEVEL)
+    !is_overdue(class, heartbeat) && (sustained.slow_delivery || heartbeat.level < SNAPSHOT_LEVEL)
+}
+
+fn is_overdue(class: &Class, heartbeat: &Heartbeat) -> bool {
+    heartbeat.delivery_ms.is_some_and(|age| Duration::from_millis(age) >= class.overdue_after)
+        || heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::APPLICATION_OVERDUE)
 }
 
 #[cfg(test)]

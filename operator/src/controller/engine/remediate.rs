@@ -228,6 +228,7 @@ fn decide_eviction(
         let status = fetched.object.status.as_ref();
         let recorded = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
         history.attempts.resume(recorded, all.iter().filter_map(|pod| pod.uid()), now);
+        history.slow_pods.observe(lag::slow_agents(engine, &fetched.view), all, now);
         let mut causes = lag::evictions(engine, &fetched.view, is_backend_up(fetched));
         causes.extend(divergence::evictions(engine, &fetched.view));
         causes.extend(eviction_requests(&fetched.view));
