@@ -397,7 +397,8 @@ impl Detector {
                 .is_some_and(|since| now.saturating_duration_since(*since) >= MIN_TROUBLE_DURATION)
         };
         let troubles = heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let problems = troubles.filter(|trouble| trouble.reason != reason::WRITES_STOPPED);
+        let reports = [reason::WRITES_STOPPED, reason::PACED];
+        let problems = troubles.filter(|trouble| !reports.contains(&trouble.reason.as_str()));
         let persistent = problems.filter(has_persisted).cloned().collect();
         let ExpectedPod { pod, class, .. } = agent.expected.clone();
         AgentView { pod, class, liveness, heartbeat, lasting: persistent }
