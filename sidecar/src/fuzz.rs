@@ -16,7 +16,7 @@ pub use crate::backup::fuzz::{
 pub use crate::replica::fuzz::{
     apply_result, checkpoint, import_journal_rows, intent_slot, open_journal_rows, snapshot_values,
 };
-pub use crate::snapshot::fuzz::{encode_stored_command, manifest, part_records, stored_command};
+pub use crate::snapshot::fuzz::{block_index, encode_stored_command, manifest, part_records, stored_command};
 
 /// The last command that the subscription records among `entries` become, if any does.
 #[must_use]

@@ -9,10 +9,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use decree_wire::document::skips::{Place, Skips, UnaffectedClasses};
 use decree_wire::heartbeat::reason;
+use decree_wire::pacing::Paced;
 use decree_wire::position::{EngineName, Position};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -23,6 +25,7 @@ use crate::protocol::rounds::Rounds;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 
+pub(crate) mod blocks;
 mod build;
 pub(crate) mod candidate;
 pub(crate) mod capture;
@@ -38,7 +41,11 @@ pub(crate) mod files;
 pub(crate) mod fuzz;
 pub(crate) mod hashed_file;
 pub(crate) mod hasher;
+pub(crate) mod hashing;
+pub(crate) mod ignored;
+pub(crate) mod kept;
 pub(crate) mod local;
+mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod observe;
 pub(crate) mod part;
@@ -50,6 +57,7 @@ pub(crate) mod retention;
 pub(crate) mod s3;
 mod save;
 pub(crate) mod settings;
+pub(crate) mod spool;
 pub(crate) mod staged;
 pub(crate) mod staging;
 pub(crate) mod status;
@@ -57,6 +65,7 @@ pub(crate) mod store;
 pub(crate) mod timeline;
 mod transfer;
 pub(crate) mod volume;
+mod volume_state;
 #[cfg(decree_quickstart)]
 pub(crate) mod without_s3;
 
@@ -64,6 +73,7 @@ use capture::Capture;
 use catalog::Catalog;
 use copies::Copies;
 use error::Error;
+use kept::KeptCopy;
 use local::LocalStore;
 use manifest::{Lineage, Manifest};
 use s3::S3Store;
@@ -113,6 +123,19 @@ struct Inner {
     saves: AtomicU64,
     failures: AtomicU64,
     restored: Mutex<Option<Position>>,
+    /// Alive while the replica hashes a copy of its state. Holds the round that awaits the result, if any.
+    hashing: Mutex<Weak<Option<Position>>>,
+    /// Notified when `hashing` is replaced.
+    hashing_began: Notify,
+    /// Notified when a handover needs the kept copy, which an unconfirmed round is holding.
+    preempted: Notify,
+    paced: Mutex<Paced>,
+    /// The snapshots whose files are being stored. No manifest protects those from pruning yet.
+    uploads: Mutex<Vec<Weak<Manifest>>>,
+    /// The size of the sidecar's volume.
+    volume_bytes: Mutex<Option<u64>>,
+    /// How long this agent took to build and store its last snapshot.
+    save_time: Mutex<Option<Duration>>,
 }
 
 /// A round that this agent has won, and the capture that its replica is working on.
@@ -130,6 +153,7 @@ struct Active {
 struct Location {
     staging: StagingArea,
     local: Arc<LocalStore>,
+    kept: Arc<KeptCopy>,
     /// Runs all network I/O, so that no connection depends on the replica's thread.
     runtime: Handle,
 }
@@ -143,7 +167,8 @@ impl Snapshots {
     /// A store in `folder` that only receives imported snapshots. Must be called on the main runtime.
     pub(crate) fn temporary(engine: EngineName, folder: &Path, staging: &StagingArea) -> Self {
         let local = Arc::new(LocalStore::new(folder, staging.clone()));
-        let location = Location { staging: staging.clone(), local, runtime: Handle::current() };
+        let kept = KeptCopy::new(StagingArea::new(folder, None));
+        let location = Location { staging: staging.clone(), local, kept, runtime: Handle::current() };
         let snapshots = Self(Arc::new(Inner { location: location.into(), ..Inner::default() }));
         snapshots.configure(Some(Settings::new(engine)));
         snapshots
@@ -155,7 +180,8 @@ impl Snapshots {
             let staging = StagingArea::new(state, limit);
             staging.clear();
             let local = Arc::new(LocalStore::new(state, staging.clone()));
-            Location { staging, local, runtime: Handle::current() }
+            let kept = KeptCopy::new(staging.clone());
+            Location { staging, local, kept, runtime: Handle::current() }
         });
     }
 
@@ -233,6 +259,10 @@ impl Snapshots {
 
     pub(crate) fn staging(&self) -> Result<&StagingArea, Error> {
         Ok(&self.location()?.staging)
+    }
+
+    pub(crate) fn kept(&self) -> Result<&Arc<KeptCopy>, Error> {
+        Ok(&self.location()?.kept)
     }
 
     pub(crate) fn store(&self) -> Result<Arc<dyn Store>, Error> {

@@ -43,6 +43,11 @@ pub const TARGET: Target = Target {
             check: |input| same_value(input, fuzz::snapshot_values),
             seeds: || vec![samples::json(&samples::values())],
         },
+        Format {
+            name: "index",
+            check: |input| same_value(input, fuzz::block_index),
+            seeds: || vec![index()],
+        },
     ],
 };
 
@@ -64,10 +69,12 @@ fn part(bytes: u64) -> Value {
 
 fn manifests() -> Vec<Vec<u8>> {
     let segments = json!([{"part": part(1), "first": 1, "last": 9, "records": 2}]);
+    let pack = json!({"id": 0, "part": part(LARGE), "length": 3, "live": 2});
     let states = [
         json!({"http": {"part": part(1), "contentType": "text/plain", "length": 2}}),
         json!({"volume": {"part": part(LARGE)}}),
         json!({"commands": {"segments": segments}}),
+        json!({"blocks": {"index": part(1), "packs": [pack], "length": 2}}),
     ];
     let skips = json!({"skipped": [{"log": "log", "position": 3}]});
     let manifest = |state| {
@@ -77,6 +84,18 @@ fn manifests() -> Vec<Vec<u8>> {
         }))
     };
     states.map(manifest).into()
+}
+
+/// A directory, a file with an extended attribute and a block, a symbolic link and a hard link.
+fn index() -> Vec<u8> {
+    let records = [
+        b"\0\x01a\0\x07\x02\x02\0".to_vec(),
+        b"\0\x03a/b\x01\x80\x40\x07\x02\x02\x01\x06user.a\x01b".to_vec(),
+        b"\x01\x01\x03\x05a 16-byte digest".to_vec(),
+        b"\0\x01c\x02\x01a\x07\x02\x02\0".to_vec(),
+        b"\0\x01d\x03\x03a/b\x07\x02\x02\0".to_vec(),
+    ];
+    [vec![7; 192], samples::part(records)].concat()
 }
 
 fn heads() -> Vec<Vec<u8>> {

@@ -13,6 +13,7 @@ use super::format::entry::fingerprint;
 use super::format::header::{Content, Header, Trailer};
 use super::format::writer::Writer;
 use crate::log::StoredEntry;
+use crate::snapshot::ignored::Ignored;
 use crate::snapshot::manifest::AppState;
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::staging::{Staging, StagingArea};
@@ -34,7 +35,7 @@ pub fn seed_from_files(
     out: impl Write,
 ) -> Result<(), Error> {
     let staging = StagingArea::new(scratch, None).create()?;
-    let part = volume::copy_files(folder, &staging, STATE_PART)?;
+    let part = volume::copy_files(folder, &Ignored::default(), &staging, STATE_PART)?;
     write_state(class, AppState::Volume { part }, &staging, out)
 }
 

@@ -36,7 +36,7 @@ impl Spool {
         let states = header
             .parts()
             .into_iter()
-            .filter(|(_, kind)| matches!(kind, PartKind::Body(_) | PartKind::Files));
+            .filter(|(_, kind)| matches!(kind, PartKind::Body(_) | PartKind::Files | PartKind::Index));
         let states: BTreeSet<_> = states.map(|(part, _)| part.name.clone()).collect();
         let mut file = tempfile::tempfile()?;
         let mut end = header.start();

@@ -71,10 +71,10 @@ fn every_truncation_flipped_byte_and_addition_is_refused() {
 #[test]
 fn a_newer_format_asks_for_an_upgrade() {
     let mut file = export(&[]);
-    file[MAGIC.len() + 3] = 2;
+    file[MAGIC.len() + 3] = 3;
     assert_eq!(
         refusal(&file),
-        "the export has format 2, but this version of Decree reads only format 1; upgrade Decree"
+        "the export has format 3, but this version of Decree reads only up to format 2; upgrade Decree"
     );
 }
 

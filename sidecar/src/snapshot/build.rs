@@ -19,7 +19,7 @@ use super::catalog::Catalog;
 use super::command::StoredCommand;
 use super::compaction::{Compactor, replaces_resource};
 use super::error::{Error, blocking};
-use super::manifest::{AppState, Manifest, Segment, WINDOW_SEGMENT_RECORDS, take_mergeable};
+use super::manifest::{AppState, LoggedEvents, Manifest, Segment, WINDOW_SEGMENT_RECORDS, take_mergeable};
 use super::part::{Part, PartReader, PartWriter};
 use super::store::{Store, fetch_or_mark};
 
@@ -71,7 +71,7 @@ impl Base {
         {
             return None;
         }
-        let is_copied = matches!(capture.state, CapturedState::Copied(_));
+        let is_copied = !matches!(capture.state, CapturedState::Commands(_));
         let oldest = catalog.oldest_base(&capture.id.class, keep)?;
         let usable = catalog.of(&capture.id.class).filter(|manifest| {
             let has_commands = matches!(manifest.state, AppState::Commands { .. })
@@ -92,23 +92,15 @@ impl Base {
     }
 }
 
-/// Writes the snapshot's new parts into the capture's staging directory, and returns its manifest.
+/// Writes the snapshot's remaining parts into the capture's staging directory, and returns its manifest.
 pub(super) async fn build(
     capture: Arc<Capture>,
     base: Option<Base>,
-    may_compact: bool,
-    store: &dyn Store,
+    state: AppState,
+    events: LoggedEvents,
     agent: String,
     time: i64,
 ) -> Result<Manifest, Error> {
-    let events = capture.export.logged_events();
-    let state = match &capture.state {
-        CapturedState::Copied(state) => state.clone(),
-        CapturedState::Commands(rules) => {
-            let rules = if may_compact { rules.clone() } else { Vec::new() };
-            AppState::Commands { segments: commands(&capture, rules, base.as_ref(), store).await? }
-        }
-    };
     blocking(move || {
         let Capture { id, staging, export, .. } = &*capture;
         let mut values = PartWriter::create(staging, id.part_name("values"))?;
@@ -160,7 +152,7 @@ fn split_commands(base: &Manifest, position: Position) -> (Vec<Segment>, Vec<Seg
     (reused, merged)
 }
 
-async fn commands(
+pub(super) async fn commands(
     capture: &Arc<Capture>,
     rules: Vec<CompactRule>,
     base: Option<&Base>,

@@ -1,7 +1,7 @@
 //! The snapshots that a replica can start from: finding, downloading and rejecting them.
 //!
 //! Every file is staged on the sidecar's volume and verified before any is loaded, because an application cannot undo a
-//! partial import.
+//! partial import. A volume's files are the exception, because the application does not run while they are restored.
 //!
 //! A rejected snapshot is marked, not deleted. The fault may lie with one version of the application, and the snapshot
 //! may be the only way back to the other.
@@ -23,7 +23,7 @@ pub(crate) struct Candidate {
     pub(crate) manifest: Manifest,
     /// It has failed its check in an earlier restore.
     pub(crate) is_rejected: bool,
-    store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn Store>,
 }
 
 fn candidates(catalog: &Catalog, class: &str, store: &Arc<dyn Store>) -> Vec<Candidate> {
@@ -65,12 +65,13 @@ impl Snapshots {
         .await
     }
 
-    /// Downloads and verifies all parts of a snapshot.
+    /// Downloads and verifies the parts of a snapshot, except a volume's files.
     pub(crate) async fn stage(&self, snapshot: &Candidate) -> Result<Staging, Error> {
         let staging = self.staging()?.create()?;
         let Candidate { manifest, store, .. } = snapshot.clone();
         let staged = self.on_main_runtime(async move {
-            for part in manifest.parts() {
+            let files = if manifest.state.is_volume() { manifest.state.parts() } else { Vec::new() };
+            for part in manifest.parts().filter(|part| !files.contains(part)) {
                 store::fetch_or_mark(&*store, part, &staging).await?;
             }
             Ok(staging)

@@ -6,9 +6,11 @@ use decree_wire::document::skips::Skips;
 use decree_wire::document::snapshots::CompactRule;
 use decree_wire::position::Position;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::command::StoredCommand;
 use super::error::Error;
+use super::kept::Frozen;
 use super::manifest::{AppState, LoggedEvents, SnapshotId};
 use super::part::PartWriter;
 use super::staging::Staging;
@@ -33,6 +35,18 @@ pub(crate) enum CapturedState {
     Copied(AppState),
     /// The commands are still to be read from the log.
     Commands(Vec<CompactRule>),
+    /// The kept copy is still to be compressed, for a log at this protocol level. That takes it out, so that it does not
+    /// stay frozen during the upload.
+    Frozen {
+        files: Mutex<Option<Frozen>>,
+        level: u32,
+    },
+}
+
+impl CapturedState {
+    pub(crate) fn frozen(frozen: Frozen, level: u32) -> Self {
+        Self::Frozen { files: Mutex::new(Some(frozen)), level }
+    }
 }
 
 /// Receives the items of an export in order.

@@ -18,6 +18,8 @@ pub(super) const EVENTS_FORMAT: u32 = 2;
 pub(super) const ORIGIN_FORMAT: u32 = 3;
 /// The version of a manifest with `events.pending`. A sidecar that ignored them would lose those events.
 pub(super) const RESYNC_FORMAT: u32 = 4;
+/// The version of a manifest whose state is `blocks`.
+pub(super) const BLOCKS_FORMAT: u32 = 5;
 
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
@@ -42,7 +44,7 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T,
     let unreadable = |error: serde_json::Error| Error::Failed(format!("cannot parse {name}: {error}"));
     let Versioned::<serde_json::Value> { format, content } =
         serde_json::from_str(json).map_err(unreadable)?;
-    if !(FORMAT..=RESYNC_FORMAT).contains(&format) {
+    if !(FORMAT..=BLOCKS_FORMAT).contains(&format) {
         return Err(Error::Failed(format!("{name} has snapshot format {format}; upgrade this sidecar")));
     }
     serde_json::from_value(content).map_err(unreadable)
@@ -61,8 +63,8 @@ mod tests {
             flipped[at] ^= 1;
             assert_eq!(decode::<Vec<String>>("m", &flipped), Err(Error::Damaged("m".into())));
         }
-        let json = r#"{"format":5,"content":[]}"#;
+        let json = r#"{"format":6,"content":[]}"#;
         let newer = decode::<Vec<String>>("m", format!("{json}\n{:x}\n", Sha256::digest(json)).as_bytes());
-        assert_eq!(newer, Err(Error::Failed("m has snapshot format 5; upgrade this sidecar".into())));
+        assert_eq!(newer, Err(Error::Failed("m has snapshot format 6; upgrade this sidecar".into())));
     }
 }

@@ -9,6 +9,7 @@ use decree_wire::delivery::{Place, apply_headers, replicate_headers};
 use decree_wire::position::{Incarnation, Position};
 use tempfile::TempDir;
 
+use super::blocks::index::{IndexReader, IndexWriter};
 use super::checked_json;
 use super::command::StoredCommand;
 use super::manifest::{Lineage, Manifest};
@@ -54,6 +55,23 @@ pub fn encode_stored_command(command: Command) -> Vec<u8> {
         command,
     };
     stored.encode().expect("encode the command")
+}
+
+/// Decodes the uncompressed index of a volume's blocks.
+pub fn block_index(content: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u8>)> {
+    let mut reader = IndexReader::new(content).ok()?;
+    let mut writer = IndexWriter::new(Vec::new(), &reader.key).expect("encode the key");
+    let mut entries = Vec::new();
+    while let Some(entry) = reader.entry().ok()? {
+        writer.entry(&entry).expect("encode the entry");
+        let mut blocks = Vec::new();
+        while let Some(block) = reader.block_up_to(u64::MAX).ok()? {
+            writer.block(&block).expect("encode the block");
+            blocks.push(block);
+        }
+        entries.push((entry, blocks));
+    }
+    Some((entries, writer.into_inner()))
 }
 
 /// Splits the uncompressed content of a part into records.

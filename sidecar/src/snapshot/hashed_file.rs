@@ -19,7 +19,8 @@ use super::hasher::{Hasher, INLINE_BYTES};
 
 /// The size in which bulk data is read, written and passed between threads.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
-const MAX_WRITTEN: usize = 64;
+/// Enough for the packs of both chains.
+const MAX_WRITTEN: usize = 1024;
 
 /// The last large files that this process has written, oldest first.
 static WRITTEN: Mutex<VecDeque<Written>> = Mutex::new(VecDeque::new());

@@ -9,6 +9,8 @@
 //!   _log/POSITION-LOG.entries-RANDOM.zst         a Raft group's entries up to that position
 //! ```
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use decree_wire::ancestor::{self, Ancestor};
 use decree_wire::document::skips::{Place, Skips, UnaffectedClasses};
@@ -107,6 +109,57 @@ pub(crate) enum AppState {
     Volume { part: Part },
     /// The commands to replay, oldest first.
     Commands { segments: Vec<Segment> },
+    /// The volume's files, from protocol level 21.
+    Blocks(Blocks),
+}
+
+impl AppState {
+    pub(crate) fn is_volume(&self) -> bool {
+        matches!(self, Self::Volume { .. } | Self::Blocks(_))
+    }
+
+    /// The uncompressed size, if it is known.
+    pub(super) fn length(&self) -> Option<u64> {
+        match self {
+            Self::Http { length, .. } | Self::Blocks(Blocks { length, .. }) => Some(*length),
+            Self::Volume { .. } | Self::Commands { .. } => None,
+        }
+    }
+
+    pub(super) fn parts(&self) -> Vec<&Part> {
+        match self {
+            Self::Http { part, .. } | Self::Volume { part } => vec![part],
+            Self::Commands { segments } => segments.iter().map(|segment| &segment.part).collect(),
+            Self::Blocks(blocks) => blocks.parts().collect(),
+        }
+    }
+}
+
+/// A volume's files as an index, and the packs that hold their blocks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Blocks {
+    pub(crate) index: Part,
+    pub(crate) packs: Vec<Pack>,
+    /// The uncompressed size of the blocks.
+    pub(crate) length: u64,
+}
+
+impl Blocks {
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Part> {
+        std::iter::once(&self.index).chain(self.packs.iter().map(|pack| &pack.part))
+    }
+}
+
+/// A part that holds blocks, one after another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pack {
+    /// Identifies it in this snapshot's index.
+    pub(crate) id: u16,
+    pub(crate) part: Part,
+    /// The uncompressed size.
+    pub(crate) length: u64,
+    /// How much of that this snapshot uses.
+    pub(crate) live: u64,
 }
 
 /// A part whose records belong to a range of positions.
@@ -129,7 +182,9 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, Error> {
-        if self.events.pending.is_some() {
+        if matches!(self.state, AppState::Blocks(_)) {
+            checked_json::encode_as(checked_json::BLOCKS_FORMAT, self)
+        } else if self.events.pending.is_some() {
             checked_json::encode_as(checked_json::RESYNC_FORMAT, self)
         } else if self.id.origin_of.is_some() {
             checked_json::encode_as(checked_json::ORIGIN_FORMAT, self)
@@ -156,12 +211,12 @@ impl Manifest {
     }
 
     pub(crate) fn parts(&self) -> impl Iterator<Item = &Part> {
-        let (single, segments) = match &self.state {
-            AppState::Http { part, .. } | AppState::Volume { part } => (Some(part), &[][..]),
-            AppState::Commands { segments } => (None, &segments[..]),
-        };
-        let segments = self.window.iter().chain(segments).map(|segment| &segment.part);
-        [&self.values, &self.outcomes].into_iter().chain(segments).chain(single).chain(&self.events.pending)
+        let window = self.window.iter().map(|segment| &segment.part);
+        [&self.values, &self.outcomes]
+            .into_iter()
+            .chain(window)
+            .chain(self.state.parts())
+            .chain(&self.events.pending)
     }
 
     /// The compressed size of all parts.
@@ -170,7 +225,8 @@ impl Manifest {
     }
 
     pub(super) fn shares_a_part_with(&self, other: &Self) -> bool {
-        self.parts().any(|part| other.parts().any(|other| other.name == part.name))
+        let names: BTreeSet<&String> = other.parts().map(|part| &part.name).collect();
+        self.parts().any(|part| names.contains(&part.name))
     }
 
     /// Whether this is the empty state of a class at the entry that added it.

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use decree_wire::position::Position;
+use tokio::time::Instant;
 
 use super::Snapshots;
 use super::build::{self, Base};
-use super::capture::Capture;
+use super::capture::{Capture, CapturedState};
 use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{AppState, Manifest, SnapshotId};
 use super::settings::Settings;
+use super::volume_state::Priority;
 use crate::util::ambient::{now_ms, spawn_blocking};
 
 #[cfg(test)]
@@ -32,6 +34,16 @@ impl Snapshots {
         capture: Arc<Capture>,
         log_start: Option<Position>,
     ) -> Result<Published, Error> {
+        self.publish_with(capture, log_start, Priority::Background).await
+    }
+
+    pub(super) async fn publish_with(
+        &self,
+        capture: Arc<Capture>,
+        log_start: Option<Position>,
+        priority: Priority,
+    ) -> Result<Published, Error> {
+        let started = Instant::now();
         let Settings { agent, class, configured, .. } =
             self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
         capture.export.store_class_starts().await?;
@@ -40,17 +52,36 @@ impl Snapshots {
         // The rules may be why a snapshot failed its check, and this one is going to replace the log.
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
         let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
-        let mut manifest =
-            match build::build(capture.clone(), base, may_compact, &*store, agent, now_ms()).await {
-                Ok(manifest) => manifest,
-                Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
-                Err(error) => {
-                    let is_lost = self.is_overtaken(&capture.id, &before).await
-                        || self.is_trimmed_since(log_start).await;
-                    return if is_lost { Ok(Published::Lost) } else { Err(error) };
+        let built = async {
+            let time = now_ms();
+            let events = capture.export.logged_events();
+            let state = match &capture.state {
+                CapturedState::Copied(state) => state.clone(),
+                CapturedState::Frozen { files, level } => {
+                    let frozen =
+                        files.lock().take().ok_or_else(|| Error::failed("the capture is used up"))?;
+                    self.compress(frozen, *level, &capture.id, &capture.staging, priority).await?
+                }
+                CapturedState::Commands(rules) => {
+                    let rules = if may_compact { rules.clone() } else { Vec::new() };
+                    AppState::Commands {
+                        segments: build::commands(&capture, rules, base.as_ref(), &*store).await?,
+                    }
                 }
             };
+            build::build(capture.clone(), base, state, events, agent, time).await
+        };
+        let mut manifest = match Box::pin(built).await {
+            Ok(manifest) => manifest,
+            Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
+            Err(error) => {
+                let is_lost =
+                    self.is_overtaken(&capture.id, &before).await || self.is_trimmed_since(log_start).await;
+                return if is_lost { Ok(Published::Lost) } else { Err(error) };
+            }
+        };
         share_unchanged_state(&mut manifest, &before);
+        let upload = self.protect(&manifest);
         for part in manifest.parts().filter(|part| !before.has(&part.name)) {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
         }
@@ -58,10 +89,12 @@ impl Snapshots {
         spawn_blocking(move || drop(capture)).await.map_err(Error::failed)?;
         store.write(&manifest.name(), manifest.encode()?).await?;
         let after = self.refresh().await?;
+        drop(upload);
         if !after.snapshots.contains(&manifest) && has_overtaken(&manifest.id, &before, &after) {
             return Ok(Published::Lost);
         }
         self.0.saves.fetch_add(1, Ordering::Relaxed);
+        *self.0.save_time.lock() = Some(started.elapsed());
         tracing::info!(position = %manifest.id.position, bytes = manifest.bytes(), "stored a snapshot");
         // An agent that stored a snapshot at the same time may be deleting files that this one references.
         let is_known = |found: &Manifest| *found == manifest || before.snapshots.contains(found);

@@ -45,15 +45,16 @@ impl Snapshots {
             let copied = async {
                 let current = self.refresh().await?;
                 let previous = self.load(&**bucket, current.lineage.clone()).await?;
+                let mut newer = Vec::new();
                 for manifest in &previous.snapshots {
                     if current.of(&manifest.id.class).all(|existing| existing.key() < manifest.key()) {
                         if let Some(why) = previous.rejected.get(&manifest.name()) {
                             candidate::mark(&*self.store()?, &manifest.name(), why).await?;
                         }
-                        self.import(manifest, &**bucket).await?;
+                        newer.push(manifest);
                     }
                 }
-                Ok(())
+                self.import_all(&newer, &**bucket).await
             };
             result = result.and(copied.await);
         }

@@ -105,14 +105,27 @@ pub(crate) fn rename(mut manifest: Manifest, staging: &Staging) -> io::Result<Ma
     parts.extend(events.pending.iter_mut().map(|part| ("events", part)));
     match state {
         AppState::Http { part, .. } | AppState::Volume { part } => parts.push(("state", part)),
+        AppState::Blocks(blocks) => {
+            parts.push(("index", &mut blocks.index));
+            for pack in &mut blocks.packs {
+                // Two packs can have the same content.
+                let name = id.part_name_by_content("pack", &format!("{}-{}", pack.id, pack.part.sha256));
+                rename_part(&mut pack.part, name, staging)?;
+            }
+        }
         AppState::Commands { segments } => {
             parts.extend(segments.iter_mut().map(|segment| ("commands", &mut segment.part)))
         }
     }
     for (kind, part) in parts {
         let name = id.part_name_by_content(kind, &part.sha256);
-        fs::rename(staging.path(&part.name), staging.path(&name))?;
-        part.name = name;
+        rename_part(part, name, staging)?;
     }
     Ok(manifest)
+}
+
+fn rename_part(part: &mut Part, name: String, staging: &Staging) -> io::Result<()> {
+    fs::rename(staging.path(&part.name), staging.path(&name))?;
+    part.name = name;
+    Ok(())
 }

@@ -7,17 +7,24 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use crate::util::space::{Space, VolumeLimit};
+use crate::util::space::{self, Space, VolumeLimit};
 
 /// The space that staging leaves free, or the fraction given by the divisor if that is less. It lies between the
 /// Raft log's two watermarks, so that a group that rejects proposals can still take a snapshot.
 const RESERVE: u64 = 80 << 20;
 const RESERVE_DIVISOR: u64 = 13;
+/// The space that optional files leave free, or three eighths of the volume if that is less. `VolumeNearlyFull` is reported
+/// at two thirds of it.
+const SPARE_RESERVE: u64 = 384 << 20;
+
+fn spare(space: Space) -> u64 {
+    space.free.saturating_sub(SPARE_RESERVE.min(space.size / 8 * 3))
+}
 
 /// Creates staging directories.
 #[derive(Clone, Debug)]
 pub(crate) struct StagingArea {
-    state: PathBuf,
+    pub(super) state: PathBuf,
     limit: Option<u64>,
 }
 
@@ -31,10 +38,18 @@ impl StagingArea {
         self.state.join("snapshot-staging")
     }
 
-    /// Deletes what an earlier process left behind.
+    /// The kept copy is among the staging directories, so that an older sidecar deletes it after a rollback.
+    pub(super) fn kept_copy(&self) -> PathBuf {
+        self.folder().join("volume-copy")
+    }
+
+    /// Deletes what an earlier process left behind, except its kept copy, which would delay the start.
     pub(super) fn clear(&self) {
         // The directory is usually absent, and leftovers only waste space.
-        let _ = fs::remove_dir_all(self.folder());
+        let Ok(leftovers) = fs::read_dir(self.folder()) else { return };
+        for leftover in leftovers.flatten().filter(|leftover| leftover.path() != self.kept_copy()) {
+            let _ = fs::remove_dir_all(leftover.path());
+        }
     }
 
     pub(crate) fn create(&self) -> io::Result<Staging> {
@@ -46,6 +61,23 @@ impl StagingArea {
     pub(super) fn space(&self) -> io::Result<Space> {
         let disk = Space::of(&self.state)?;
         self.limit.map_or(Ok(disk), |bytes| disk.within(&VolumeLimit { folder: self.state.clone(), bytes }))
+    }
+
+    /// The space that optional files may take.
+    pub(super) fn spare(&self) -> io::Result<u64> {
+        self.space().map(spare)
+    }
+
+    /// Measures the volume, after deleting its cache if `bytes` more would not fit in the spare space.
+    pub(super) fn make_room(&self, bytes: u64) -> io::Result<Space> {
+        let space = self.space()?;
+        match space::cache_near(&self.state) {
+            Some(cache) if spare(space) <= bytes => {
+                cache.evict();
+                self.space()
+            }
+            _ => Ok(space),
+        }
     }
 }
 
@@ -62,9 +94,14 @@ impl Staging {
         self.folder.path().join(format!("part-{}", name.replace('/', "+")))
     }
 
+    /// Whether `bytes` of optional files fit well before the volume is nearly full.
+    pub(crate) fn has_spare(&self, bytes: u64) -> io::Result<bool> {
+        Ok(self.area.spare()? > bytes)
+    }
+
     /// Fails unless `bytes` more fit on the volume. The kubelet evicts a pod that exceeds its limit.
     pub(crate) fn check_space(&self, bytes: u64) -> io::Result<()> {
-        let space = self.area.space()?;
+        let space = self.area.make_room(bytes)?;
         if (Space { free: space.free.saturating_sub(bytes), ..space }).exceeds(RESERVE, RESERVE_DIVISOR) {
             return Ok(());
         }

@@ -30,6 +30,15 @@ pub(crate) struct SnapshotStatus {
     busy: bool,
     saved: u64,
     failed: u64,
+    /// The uncompressed size of the newest snapshot's state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_bytes: Option<u64>,
+    /// The size of the sidecar's volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume_bytes: Option<u64>,
+    /// How long this agent took to build and store its last snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    save_ms: Option<u64>,
 }
 
 impl Snapshots {
@@ -90,6 +99,11 @@ impl Snapshots {
             busy: self.is_busy(),
             saved: self.0.saves.load(Ordering::Relaxed),
             failed: self.0.failures.load(Ordering::Relaxed),
+            state_bytes: catalog
+                .as_ref()
+                .and_then(|catalog| catalog.of(&active.settings.class).next_back()?.state.length()),
+            volume_bytes: *self.0.volume_bytes.lock(),
+            save_ms: self.0.save_time.lock().map(|time| time.as_millis() as u64),
         })
     }
 

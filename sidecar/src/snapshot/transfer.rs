@@ -1,13 +1,15 @@
 //! Moves snapshots between stores and peers, and deletes old ones.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::Snapshots;
 use super::catalog::Catalog;
-use super::error::Error;
+use super::error::{Error, blocking};
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
 use super::store::{self, Files, Store};
 use crate::protocol::snapshot_key::SnapshotKey;
@@ -21,8 +23,39 @@ impl Snapshots {
         ambient::run_on(&self.location()?.runtime, work).await.map_err(Error::failed)?
     }
 
-    /// Copies a snapshot into the store, replacing any damaged files that it shares.
+    /// Keeps this agent from pruning a snapshot's files until the result is dropped.
+    pub(super) fn protect(&self, manifest: &Manifest) -> Arc<Manifest> {
+        let upload = Arc::new(manifest.clone());
+        let mut uploads = self.0.uploads.lock();
+        uploads.retain(|upload| upload.strong_count() > 0);
+        uploads.push(Arc::downgrade(&upload));
+        upload
+    }
+
+    /// Copies a snapshot into the store, and prunes its class.
     pub(crate) async fn import(&self, manifest: &Manifest, from: &dyn Files) -> Result<(), Error> {
+        self.import_all(&[manifest], from).await
+    }
+
+    /// Prunes only after the last snapshot. Other agents may be copying the same ones into a bucket, and a pack that no
+    /// stored manifest references yet can be older than all of them.
+    pub(super) async fn import_all(&self, manifests: &[&Manifest], from: &dyn Files) -> Result<(), Error> {
+        let mut catalog = None;
+        let mut classes = BTreeSet::new();
+        for manifest in manifests {
+            catalog = Some(self.copy_missing(manifest, from).await?);
+            classes.insert(&manifest.id.class);
+        }
+        let Some(catalog) = catalog else { return Ok(()) };
+        for class in classes {
+            self.prune(&catalog, class).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the files of a snapshot that the store lacks or has marked as damaged. Returns the new catalog.
+    async fn copy_missing(&self, manifest: &Manifest, from: &dyn Files) -> Result<Arc<Catalog>, Error> {
+        let _upload = self.protect(manifest);
         let store = self.store()?;
         if manifest.id.origin_of.is_some() && !store.is_remote() {
             self.mark_damaged_parts(manifest, &*store).await?;
@@ -33,14 +66,31 @@ impl Snapshots {
             true => store.delete(&format!("{name}{DAMAGED_SUFFIX}")).await,
             false => Ok(()),
         };
-        for part in manifest.parts().filter(|part| !catalog.has(&part.name)) {
+        let missing: Vec<_> = manifest.parts().filter(|part| !catalog.has(&part.name)).collect();
+        if from.is_remote() && !store.is_remote() {
+            // Half a snapshot would only take the space that the log needs.
+            let bytes = missing.iter().map(|part| part.bytes).fold(0, u64::saturating_add);
+            let staging = staging.clone();
+            blocking(move || Ok(staging.check_space(bytes)?)).await?;
+        }
+        for part in missing {
             store::fetch(from, part, &staging).await?;
             store.upload(&part.name, &staging.path(&part.name)).await?;
             repaired(&part.name).await?;
         }
         store.write(&manifest.name(), manifest.encode()?).await?;
         repaired(&manifest.name()).await?;
-        self.prune(&*self.refresh().await?, &manifest.id.class).await
+        let catalog = self.refresh().await?;
+        let is_replaced = catalog.trusted_of(&manifest.id.class).any(|other| other.key() > manifest.key());
+        if !is_replaced
+            && let Some(part) = manifest.parts().find(|part| !catalog.files.contains_key(&part.name))
+        {
+            return Err(Error::Unavailable(format!(
+                "{} was pruned while its snapshot was copied",
+                part.name
+            )));
+        }
+        Ok(catalog)
     }
 
     /// Verifies the parts of an origin that are already stored, because its handover is about to rely on this copy.
@@ -61,8 +111,14 @@ impl Snapshots {
         let retained =
             self.retained(&settings, catalog.trusted_of(class).collect(), &catalog.timeline(class));
         // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
-        let garbage =
+        let mut garbage =
             catalog.garbage(class, settings.configured.keep as usize, &retained, !settings.has_bucket());
+        for upload in self.0.uploads.lock().iter().filter_map(Weak::upgrade) {
+            // A damaged file must not outlive its mark.
+            let intact = upload.parts().map(|part| &part.name).filter(|name| !catalog.is_damaged(name));
+            let needed: BTreeSet<&String> = intact.collect();
+            garbage.retain(|name| !needed.contains(name));
+        }
         let store = self.store()?;
         for name in &garbage {
             store.delete(name).await?;
@@ -78,9 +134,9 @@ impl Snapshots {
         let Some(remote) = self.catalog() else { return Ok(()) };
         let local = &*self.location()?.local;
         let catalog = Catalog::load(local, remote.lineage.clone()).await?;
-        for manifest in catalog.snapshots.iter().filter(|manifest| !remote.snapshots.contains(manifest)) {
-            self.import(manifest, local).await?;
-        }
+        let missing: Vec<_> =
+            catalog.snapshots.iter().filter(|manifest| !remote.snapshots.contains(manifest)).collect();
+        self.import_all(&missing, local).await?;
         for name in catalog.files.keys() {
             local.delete(name).await?;
         }

@@ -3,26 +3,34 @@
 //! A marker file records which class owns the volume and which pod it was prepared for. Until it names this pod,
 //! an init container keeps the application from starting, so the sidecar can empty and restore the volume.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
+
 use super::error::Error;
+use super::ignored::Ignored;
 use super::part::{Part, PartReader, PartWriter};
 use super::staging::Staging;
 use crate::util::file_lock::FileLock;
 
-mod archive;
+pub(super) mod archive;
+pub(crate) mod content;
+pub(super) mod entry;
+#[cfg(test)]
+pub(super) mod fixture;
 pub(super) mod folder;
+pub(super) mod layout;
+pub(super) mod walk;
 
 pub(crate) use archive::check as check_archive;
-use folder::{IGNORED, MARKER};
+use folder::{IGNORED, MARKER, remove};
+use walk::{Attempt, until_stable};
 
-const COPY_ATTEMPTS: u32 = 5;
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A claimed volume. The marker stays locked, so no other pod can claim it.
@@ -34,6 +42,8 @@ pub(crate) struct Volume {
     owner: String,
     pod_uid: String,
     released: AtomicBool,
+    /// Held while the files are changed. A cancelled restore may still be running.
+    writing: Mutex<()>,
 }
 
 impl Volume {
@@ -81,6 +91,7 @@ impl Volume {
             owner,
             pod_uid: pod_uid.to_owned(),
             released: released.into(),
+            writing: Mutex::new(()),
         })
     }
 
@@ -89,38 +100,50 @@ impl Volume {
         self.released.load(Ordering::SeqCst)
     }
 
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Waits for the right to change the files, which ends with the release.
+    pub(super) fn lock(&self) -> io::Result<MutexGuard<'_, ()>> {
+        let writing = self.writing.lock();
+        if self.is_released() {
+            return Err(io::Error::other("the application may already be using the volume"));
+        }
+        Ok(writing)
+    }
+
     /// Empties a volume that has not been released, then extracts `snapshot` into it if there is one.
     pub(crate) fn reset(&self, snapshot: Option<PartReader>) -> io::Result<()> {
+        let _writing = self.lock()?;
         contents(&self.root)?.iter().try_for_each(|path| remove(path))?;
         snapshot.map_or(Ok(()), |snapshot| archive::extract(snapshot, &self.root))
     }
 
     /// Lets the application start.
     pub(crate) fn release(&self) -> io::Result<()> {
+        let _writing = self.writing.lock();
         self.released.store(true, Ordering::SeqCst);
         self.marker.write_all_at(released_line(&self.pod_uid).as_bytes(), self.owner.len() as u64)?;
         self.marker.sync_all()
     }
-
-    /// Copies the files into a new part.
-    pub(crate) fn capture(&self, staging: &Staging, name: &str) -> Result<Part, Error> {
-        copy_files(&self.root, staging, name)
-    }
 }
 
-/// Copies the files under `root` into a new part, retrying while they change.
-pub(crate) fn copy_files(root: &Path, staging: &Staging, name: &str) -> Result<Part, Error> {
-    for _ in 0..COPY_ATTEMPTS {
+/// Archives the files under `root` in a new part, retrying while they change.
+pub(crate) fn copy_files(
+    root: &Path,
+    excluded: &Ignored,
+    staging: &Staging,
+    name: &str,
+) -> Result<Part, Error> {
+    let attempt = until_stable(|| {
         let mut out = PartWriter::create(staging, name.to_owned())?;
-        if archive::write_if_stable(root, &mut out)? {
-            return Ok(out.finish()?);
+        match archive::write(root, excluded, &mut out)? {
+            Some(changed) => Ok(Attempt::Torn(changed)),
+            None => out.finish().map(Attempt::Stable),
         }
-        std::thread::sleep(RETRY_DELAY);
-    }
-    Err(Error::Failed(format!(
-        "the volume's files changed during each of {COPY_ATTEMPTS} copies; keep logs and other files that \
-         change between commands on another volume"
-    )))
+    });
+    attempt?.into_result()
 }
 
 /// Blocks until the sidecar of this pod has released the volume. The pod's conditions explain a long wait.
@@ -142,19 +165,6 @@ fn contents(root: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Deletes a file or a tree without following links. The application may have left read-only directories.
-fn remove(path: &Path) -> io::Result<()> {
-    let metadata = path.symlink_metadata()?;
-    if !metadata.is_dir() {
-        return fs::remove_file(path);
-    }
-    if metadata.permissions().mode() & 0o700 != 0o700 {
-        fs::set_permissions(path, Permissions::from_mode(0o700))?;
-    }
-    fs::read_dir(path)?.try_for_each(|entry| remove(&entry?.path()))?;
-    fs::remove_dir(path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -171,6 +181,7 @@ mod tests {
         fs::remove_file(root.path().join("data")).unwrap();
         let first = claim("a", "1").unwrap();
         first.release().unwrap();
+        assert!(first.reset(None).is_err());
         wait_until_released(root.path(), "1");
         fs::write(root.path().join("data"), "ours").unwrap();
         assert!(claim("a", "2").unwrap_err().contains("another pod"));

@@ -3,11 +3,42 @@
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 /// The unit of `st_blocks`, in bytes.
 const BLOCK: u64 = 512;
 /// Maximum number of files to scan. A member normally has a few hundred.
 const MAX_FILES: usize = 100_000;
+
+static CACHES: Mutex<Vec<Weak<dyn Cache>>> = Mutex::new(Vec::new());
+
+/// A directory in the state directory that can be deleted to make space. It may have too many files to scan.
+pub(crate) trait Cache: Send + Sync {
+    /// The state directory.
+    fn state(&self) -> &Path;
+
+    fn folder(&self) -> &Path;
+
+    /// Its disk usage.
+    fn bytes(&self) -> u64;
+
+    /// Deletes it, unless it is in use. Blocks.
+    fn evict(&self);
+}
+
+/// Makes a cache known to every measurement, until it is dropped.
+pub(crate) fn register(cache: Weak<dyn Cache>) {
+    let mut caches = CACHES.lock();
+    caches.retain(|cache| cache.strong_count() > 0);
+    caches.push(cache);
+}
+
+/// The cache of the state directory that is or contains `folder`.
+pub(crate) fn cache_near(folder: &Path) -> Option<Arc<dyn Cache>> {
+    CACHES.lock().iter().rev().filter_map(Weak::upgrade).find(|cache| folder.starts_with(cache.state()))
+}
 
 /// A volume's size limit, regardless of the underlying disk. The kubelet evicts a pod whose emptyDir exceeds
 /// it.
@@ -57,6 +88,7 @@ impl Space {
 
 /// Returns the disk usage of a directory tree, counted the way the kubelet does.
 fn used(folder: &Path) -> io::Result<u64> {
+    let cache = cache_near(folder);
     let mut bytes = 0_u64;
     let mut files = 0;
     let mut folders = vec![folder.to_owned()];
@@ -73,7 +105,9 @@ fn used(folder: &Path) -> io::Result<u64> {
             if files > MAX_FILES {
                 return Err(io::Error::other(format!("more than {MAX_FILES} files")));
             }
-            if metadata.is_dir() {
+            if let Some(cache) = cache.as_ref().filter(|cache| cache.folder() == path) {
+                bytes = bytes.saturating_add(cache.bytes());
+            } else if metadata.is_dir() {
                 folders.push(path);
             }
         }

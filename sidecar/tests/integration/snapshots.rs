@@ -1,5 +1,6 @@
 //! Snapshots among sidecar processes on loopback. The cluster tests cover a real S3 server and Kafka.
 
+mod blocks;
 mod checks;
 mod enrich;
 mod faults;
@@ -8,6 +9,7 @@ mod handover;
 mod history;
 mod init_container;
 mod keys;
+mod late_hashes;
 mod relocation;
 mod retention;
 mod store_app;

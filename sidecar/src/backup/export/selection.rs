@@ -303,6 +303,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
         | Content::KeepsUp(_)
         | Content::Comparison(_)
         | Content::SnapshotRejected { .. }
+        | Content::Pacing(_)
         | Content::Handover(_) => false,
     };
     is_relevant.then_some(note)

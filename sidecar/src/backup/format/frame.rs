@@ -11,6 +11,8 @@ use crate::backup::error::Error;
 
 pub(crate) const MAGIC: &[u8; 14] = b"decree export\n";
 pub(crate) const FORMAT: u32 = 1;
+/// The version of an export with a snapshot of blocks. Its frames and their checksums are those of [`FORMAT`].
+pub(crate) const BLOCKS_FORMAT: u32 = 2;
 /// A frame must fit in one record of any backend.
 pub(crate) const MAX_PAYLOAD: usize = 512 << 10;
 const PREFIX_BYTES: usize = 5;
@@ -120,9 +122,9 @@ impl<R: Read> FrameReader<R> {
         let mut format = [0; 4];
         reader.fill(&mut format)?;
         match u32::from_be_bytes(format) {
-            FORMAT => Ok(reader),
+            FORMAT | BLOCKS_FORMAT => Ok(reader),
             format => Err(Error::Invalid(format!(
-                "the export has format {format}, but this version of Decree reads only format {FORMAT}; upgrade Decree"
+                "the export has format {format}, but this version of Decree reads only up to format {BLOCKS_FORMAT}; upgrade Decree"
             ))),
         }
     }

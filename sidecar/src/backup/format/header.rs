@@ -97,9 +97,11 @@ pub(crate) enum PartKind {
     /// Outcomes or stored commands.
     Records,
     Window,
-    /// The body for the `load` endpoint, with its length.
+    /// The body for the `load` endpoint or a pack of blocks, with its length.
     Body(u64),
     Files,
+    /// The index of a volume's blocks.
+    Index,
 }
 
 impl Header {
@@ -175,6 +177,10 @@ fn state_parts(state: &AppState) -> Vec<(&Part, PartKind)> {
     match state {
         AppState::Http { part, length, .. } => vec![(part, PartKind::Body(*length))],
         AppState::Volume { part } => vec![(part, PartKind::Files)],
+        AppState::Blocks(blocks) => {
+            let packs = blocks.packs.iter().map(|pack| (&pack.part, PartKind::Body(pack.length)));
+            std::iter::once((&blocks.index, PartKind::Index)).chain(packs).collect()
+        }
         AppState::Commands { segments } => {
             segments.iter().map(|segment| (&segment.part, PartKind::Records)).collect()
         }

@@ -132,7 +132,7 @@ impl Summary {
         let describe = |class: Option<&String>, position, state: &AppState| {
             let source = match state {
                 AppState::Http { .. } => "http",
-                AppState::Volume { .. } => "volume",
+                AppState::Volume { .. } | AppState::Blocks(_) => "volume",
                 AppState::Commands { .. } => "commands",
             };
             SnapshotSummary { class: class.cloned(), position, source: source.into(), initial: false }

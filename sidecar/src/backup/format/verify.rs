@@ -16,6 +16,7 @@ use super::revisions::RevisionTracker;
 use super::summary::Summary;
 use crate::backup::error::Error;
 use crate::replica::Values;
+use crate::snapshot::blocks::index;
 use crate::snapshot::hasher::Hasher;
 use crate::snapshot::manifest::WINDOW_SEGMENT_RECORDS;
 use crate::snapshot::part::Part;
@@ -224,6 +225,7 @@ fn check_part<R: Read, F: FnMut(&Frame) -> Result<(), Error>>(
                 return Err(io::Error::other("the state is shorter than its stated length"));
             }
         }
+        PartKind::Index => index::check(&mut content)?,
         PartKind::Files => {
             volume::check_archive(&mut content)?;
             // A tar archive ends in padding.

@@ -177,10 +177,12 @@ pub(super) fn check_fit(
         let needed = match (state, sources.map(|sources| sources.get(class))) {
             (AppState::Commands { .. }, Some(_))
             | (AppState::Http { .. }, Some(Some(Source::Http { .. })))
-            | (AppState::Volume { .. }, Some(Some(Source::Volume {}))) => continue,
+            | (AppState::Volume { .. } | AppState::Blocks(_), Some(Some(Source::Volume {}))) => continue,
             (AppState::Commands { .. }, None) => "spec.snapshots",
             (AppState::Http { .. }, _) => "spec.snapshots and the class's snapshot.http",
-            (AppState::Volume { .. }, _) => "spec.snapshots and the class's snapshot.volume",
+            (AppState::Volume { .. } | AppState::Blocks(_), _) => {
+                "spec.snapshots and the class's snapshot.volume"
+            }
         };
         return refuse(format!(
             "the export has a snapshot of class {class}, which the engine cannot restore; set {needed}"

@@ -20,6 +20,8 @@ use crate::snapshot::manifest::{Lineage, LoggedEvents, archive_part_name};
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::retention::Retention;
 
+mod volumes;
+
 /// A replica without commands. Its window has a row at each position up to `last`.
 #[derive(Debug, Default)]
 struct Replica {

@@ -1,27 +1,34 @@
 //! Copies a volume's files into a tar stream and back. Sparse files stay sparse.
 
 use std::cell::Cell;
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::FileType;
 use tar::{Archive, Builder, EntryType, Header};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::folder::{Folder, MARKER};
+use super::entry::{Entry, Kind, as_path};
+use super::folder::MARKER;
+use super::walk::read_twice;
+use crate::snapshot::ignored::Ignored;
+use crate::util::background;
 
 /// Limit on the names and the sparse map of one file.
 const MAX_HEADER_BYTES: u64 = 16 << 20;
 
-/// Writes the archive, then reads the files again. Returns `false` if they changed in the meantime.
-///
-/// The contents are compared, because a write through a memory map may not change the modification time.
-pub(super) fn write_if_stable(root: &Path, out: impl Write) -> io::Result<bool> {
-    let twice = || Ok::<_, io::Error>(write(root, out)? == write(root, io::sink())?);
-    match twice() {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        stable => stable,
-    }
+/// Writes the archive, then reads the files again. Returns a path that changed in the meantime.
+pub(super) fn write(root: &Path, excluded: &Ignored, out: impl Write) -> io::Result<Option<PathBuf>> {
+    let mut first = ArchiveWriter::new(out);
+    let mut second = ArchiveWriter::new(io::sink());
+    let changed = read_twice(
+        root,
+        excluded,
+        &mut |entry, mut file| first.add(entry, file.as_mut()),
+        &mut |entry, mut file| second.add(entry, file.as_mut()),
+    )?;
+    first.finish()?;
+    Ok(changed)
 }
 
 /// Extracts an archive into an emptied volume. The `tar` crate refuses entries that would end up outside it.
@@ -74,42 +81,47 @@ impl<R: Read> Read for Budgeted<'_, R> {
     }
 }
 
-/// Writes the archive and returns its hash.
-fn write(root: &Path, out: impl Write) -> io::Result<u128> {
-    let mut builder = Builder::new(Hashing(out, Box::default()));
-    append_folder(&mut builder, &Folder::root(root)?)?;
-    Ok(builder.into_inner()?.1.digest128())
-}
+/// Stores a hard link as a separate file, times in whole seconds, and no extended attributes.
+pub(crate) struct ArchiveWriter<W: Write>(Builder<Hashing<W>>);
 
-fn append_folder(builder: &mut Builder<impl Write>, folder: &Folder) -> io::Result<()> {
-    for name in folder.names()? {
-        let path = folder.path.join(&name);
-        let mut header = Header::new_gnu();
-        match FileType::from_raw_mode(folder.stat(&name)?.st_mode) {
-            FileType::RegularFile => builder.append_file(&path, &mut folder.open(&name)?)?,
-            FileType::Directory => {
-                let folder = folder.subfolder(&name)?;
-                header.set_metadata(&folder.file.metadata()?);
-                header.set_size(0);
-                builder.append_data(&mut header, &path, io::empty())?;
-                append_folder(builder, &folder)?;
-            }
-            FileType::Symlink => {
-                header.set_entry_type(EntryType::Symlink);
-                header.set_size(0);
-                builder.append_link(&mut header, &path, folder.link_target(&name)?)?;
-            }
-            // Sockets, pipes and devices hold no state.
-            _ => {}
-        }
+impl<W: Write> ArchiveWriter<W> {
+    pub(crate) fn new(out: W) -> Self {
+        Self(Builder::new(Hashing(out, Box::default())))
     }
-    Ok(())
+
+    /// Returns the hash of what it wrote for a file, or else 0.
+    pub(crate) fn add(&mut self, entry: &Entry, file: Option<&mut File>) -> io::Result<u128> {
+        if let Some(file) = file {
+            self.0.get_mut().1.reset();
+            self.0.append_file(entry.path(), file)?;
+            return Ok(self.0.get_ref().1.digest128());
+        }
+        let mut header = Header::new_gnu();
+        header.set_size(0);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mode(entry.mode);
+        header.set_mtime(entry.seconds.max(0).unsigned_abs());
+        if let Kind::Symlink { target } = &entry.kind {
+            header.set_entry_type(EntryType::Symlink);
+            self.0.append_link(&mut header, entry.path(), as_path(target))?;
+        } else {
+            header.set_entry_type(EntryType::Directory);
+            self.0.append_data(&mut header, entry.path(), io::empty())?;
+        }
+        Ok(0)
+    }
+
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        self.0.finish()
+    }
 }
 
 struct Hashing<W>(W, Box<Xxh3>);
 
 impl<W: Write> Write for Hashing<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        background::checkpoint()?;
         self.0.write_all(bytes)?;
         self.1.update(bytes);
         Ok(bytes.len())
@@ -122,7 +134,7 @@ impl<W: Write> Write for Hashing<W> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, File};
+    use std::fs;
     use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 
     use super::*;
@@ -140,7 +152,7 @@ mod tests {
         sparse.set_permissions(fs::Permissions::from_mode(0o640)).unwrap();
 
         let mut archive = Vec::new();
-        assert!(write_if_stable(from.path(), &mut archive).unwrap());
+        assert_eq!(write(from.path(), &Ignored::default(), &mut archive).unwrap(), None);
         assert!(archive.len() < 1 << 20 && !archive.windows(7).any(|bytes| bytes == b"private"));
         extract(&archive[..], to.path()).unwrap();
 
@@ -174,8 +186,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let mut file = File::create(root.path().join("file")).unwrap();
         file.write_all(b"old").unwrap();
-        assert!(!write_if_stable(root.path(), Changing(file)).unwrap());
-        assert!(write_if_stable(root.path(), io::sink()).unwrap());
+        assert_eq!(write(root.path(), &Ignored::default(), Changing(file)).unwrap(), Some("file".into()));
+        assert_eq!(write(root.path(), &Ignored::default(), io::sink()).unwrap(), None);
     }
 
     #[test]

@@ -4,18 +4,21 @@
 //! the sidecar to its own files.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
+use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, Stat, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, readlinkat, statat};
+
+use crate::snapshot::ignored::Ignored;
 
 pub(super) const MARKER: &str = ".decree";
 /// Names in the volume's root that are not application state.
-pub(super) const IGNORED: [&str; 2] = [MARKER, "lost+found"];
+pub(crate) const IGNORED: [&str; 2] = [MARKER, "lost+found"];
 /// Maximum directory depth, which bounds a recursion.
-const MAX_DEPTH: usize = 128;
+pub(crate) const MAX_DEPTH: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct Folder {
@@ -40,6 +43,14 @@ impl Folder {
         });
         names.sort();
         Ok(names)
+    }
+
+    /// The entries that a snapshot keeps, sorted, each with what is excluded within it.
+    pub(crate) fn retained(&self, excluded: &Ignored) -> io::Result<Vec<(OsString, Ignored)>> {
+        let is_file = |name: &OsStr| {
+            self.stat(name).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile)
+        };
+        Ok(excluded.retain(&self.names()?, is_file))
     }
 
     pub(crate) fn stat(&self, name: &OsStr) -> io::Result<Stat> {
@@ -70,4 +81,17 @@ impl Folder {
         let error = io::Error::from(errno);
         io::Error::new(error.kind(), format!("{}: {error}", self.path.join(name).display()))
     }
+}
+
+/// Deletes a file or a tree without following links. The application may have left read-only directories.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    let metadata = path.symlink_metadata()?;
+    if !metadata.is_dir() {
+        return fs::remove_file(path);
+    }
+    if metadata.permissions().mode() & 0o700 != 0o700 {
+        fs::set_permissions(path, Permissions::from_mode(0o700))?;
+    }
+    fs::read_dir(path)?.try_for_each(|entry| remove(&entry?.path()))?;
+    fs::remove_dir(path)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::{Trouble, reason};
 
+use crate::util::space::cache_near;
 use crate::util::task::spawn_blocking;
 
 pub use crate::util::space::{Space, VolumeLimit};
@@ -30,6 +31,8 @@ pub struct DiskMonitor {
     limit: Option<Arc<VolumeLimit>>,
     free: Arc<AtomicU64>,
     size: Arc<AtomicU64>,
+    /// The size of a cache that is deleted when space is short.
+    cached: Arc<AtomicU64>,
 }
 
 impl DiskMonitor {
@@ -40,7 +43,13 @@ impl DiskMonitor {
     pub fn open(folder: &Path, limit: Option<VolumeLimit>) -> io::Result<Self> {
         let free = Arc::default();
         let size = Arc::default();
-        let monitor = Self { folder: folder.to_owned(), limit: limit.map(Arc::new), free, size };
+        let monitor = Self {
+            folder: folder.to_owned(),
+            limit: limit.map(Arc::new),
+            free,
+            size,
+            cached: Arc::default(),
+        };
         monitor.store(monitor.query()?);
         Ok(monitor)
     }
@@ -57,8 +66,15 @@ impl DiskMonitor {
 
     /// Takes a measurement. Blocks the calling thread.
     pub fn measure(&self) {
+        let cached = || cache_near(&self.folder).map_or(0, |cache| cache.bytes());
+        // The cache may be deleted during the query.
+        let before = cached();
         match self.query() {
-            Ok(space) => self.store(space),
+            Ok(space) => {
+                self.cached.fetch_max(cached(), Ordering::Relaxed);
+                self.store(space);
+                self.cached.store(before.max(cached()), Ordering::Relaxed);
+            }
             Err(error) => {
                 tracing::warn!(%error, folder = %self.folder.display(), "cannot measure free disk space")
             }
@@ -100,8 +116,10 @@ impl DiskMonitor {
     /// which leaves an administrator time to act.
     #[must_use]
     pub fn trouble(&self) -> Option<Trouble> {
+        let mut available = self.space();
+        available.free = available.free.saturating_add(self.cached.load(Ordering::Relaxed));
         let (reason, message) =
-            match (self.for_proposals(), self.space().exceeds(RESERVE * 2, RESERVE_DIVISOR / 2)) {
+            match (self.for_proposals(), available.exceeds(RESERVE * 2, RESERVE_DIVISOR / 2)) {
                 (Err(full), _) => (reason::VOLUME_FULL, full),
                 (Ok(()), false) => {
                     let reserve = RESERVE.min(self.space().size / RESERVE_DIVISOR);
@@ -146,7 +164,13 @@ mod tests {
 
     fn monitor_with(free: u64, size: u64) -> DiskMonitor {
         let atomic = |n| Arc::new(AtomicU64::new(n));
-        DiskMonitor { folder: "/x".into(), limit: None, free: atomic(free), size: atomic(size) }
+        DiskMonitor {
+            folder: "/x".into(),
+            limit: None,
+            free: atomic(free),
+            size: atomic(size),
+            cached: atomic(0),
+        }
     }
 
     #[test]
@@ -183,6 +207,15 @@ mod tests {
         }
         let nearly = monitor_with(200 << 20, 100 << 30).trouble().unwrap().message;
         assert!(nearly.contains("192 MiB left") && nearly.contains("only 128 MiB"), "{nearly}");
+    }
+
+    #[test]
+    fn a_cache_causes_no_warning_but_counts_toward_a_full_disk() {
+        for (free, expected) in [(200 << 20, None), (100 << 20, Some(reason::VOLUME_FULL))] {
+            let monitor = monitor_with(free, 1 << 30);
+            monitor.cached.store(300 << 20, Ordering::Relaxed);
+            assert_eq!(monitor.trouble().map(|trouble| trouble.reason).as_deref(), expected);
+        }
     }
 
     #[test]

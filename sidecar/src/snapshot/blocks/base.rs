@@ -1,0 +1,52 @@
+//! Chooses the earlier snapshot whose blocks a new one reuses, and the packs that it rewrites instead. No I/O.
+
+use std::collections::BTreeSet;
+
+use crate::snapshot::catalog::Catalog;
+use crate::snapshot::manifest::{AppState, Blocks, Manifest, Pack, SnapshotId};
+
+const MIN_PACK_BYTES: u64 = 32 << 20;
+/// A larger state gets larger packs, because manifests list them all.
+const MAX_FULL_PACKS: u64 = 256;
+/// Each snapshot adds a pack that is not full. They are merged once there are more than this.
+const MAX_SMALL_PACKS: usize = 12;
+
+/// The uncompressed size at which a pack is full, in a state of `length` bytes.
+pub(super) fn pack_bytes(length: u64) -> u64 {
+    MIN_PACK_BYTES.max(length / MAX_FULL_PACKS)
+}
+
+/// The base for the snapshot `id`, with only the packs that may be reused.
+pub(crate) fn choose(id: &SnapshotId, catalog: &Catalog, keep: u32) -> Option<Blocks> {
+    let stored = || catalog.of(&id.class);
+    // An origin and the snapshot that it was made from are no fallback for each other, and its class is paused.
+    if id.origin_of.is_some()
+        && let Some(source) = stored().filter(|source| source.id.position == id.position).find_map(blocks)
+    {
+        return Some(source.clone());
+    }
+    // Which of these is the fallback depends on whether a handover has completed.
+    let newest = catalog.trusted_of(&id.class).next_back().map(Manifest::key);
+    let fallbacks = stored().filter(|manifest| keep > 1 && Some(manifest.key()) >= newest);
+    let taken: BTreeSet<&String> = fallbacks.flat_map(Manifest::parts).map(|part| &part.name).collect();
+    let earlier =
+        stored().filter(|manifest| manifest.id.position < id.position && !catalog.is_rejected(manifest));
+    let base = earlier
+        .filter_map(blocks)
+        .rfind(|base| base.packs.iter().all(|pack| !taken.contains(&pack.part.name)))?;
+    Some(without_wasteful_packs(base.clone()))
+}
+
+fn blocks(manifest: &Manifest) -> Option<&Blocks> {
+    if let AppState::Blocks(blocks) = &manifest.state { Some(blocks) } else { None }
+}
+
+pub(super) fn without_wasteful_packs(mut base: Blocks) -> Blocks {
+    base.packs.retain(|pack| pack.live >= pack.length / 2);
+    let full = pack_bytes(base.length);
+    let is_small = |pack: &Pack| pack.length < full / 2;
+    if base.packs.iter().filter(|pack| is_small(pack)).count() > MAX_SMALL_PACKS {
+        base.packs.retain(|pack| !is_small(pack));
+    }
+    base
+}

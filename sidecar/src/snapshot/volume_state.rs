@@ -1,0 +1,157 @@
+//! Turns a volume into the state of a snapshot and back: as blocks, or as a tar archive below their protocol level.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::settings::BLOCKS_LEVEL;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Snapshots;
+use super::blocks::base;
+use super::blocks::pack::Packing;
+use super::blocks::restore::{Restored, cancelled, restore};
+use super::candidate::Candidate;
+use super::error::{Error, blocking};
+use super::ignored::Ignored;
+use super::kept::Frozen;
+use super::manifest::{AppState, Blocks, SnapshotId};
+use super::part::{Part, PartReader};
+use super::staging::Staging;
+use super::store::{Store, fetch_or_mark};
+use super::volume::{Volume, copy_files};
+use crate::util::ambient;
+use crate::util::background::Job;
+
+/// How long a paused replica waits for its base's index, before it stores all blocks instead.
+const BASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether anything waits for a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// Commands continue, and need the CPU too.
+    Background,
+    Urgent,
+}
+
+/// These methods may be called from any runtime.
+impl Snapshots {
+    /// Compresses the application's own files into `staging`, while commands are paused. `level` is that of the log.
+    pub(crate) async fn copy_volume(
+        &self,
+        root: &Path,
+        excluded: &Ignored,
+        level: u32,
+        id: &SnapshotId,
+        staging: &Staging,
+    ) -> Result<AppState, Error> {
+        let root = root.to_owned();
+        let excluded = excluded.clone();
+        let staging = staging.clone();
+        if level < BLOCKS_LEVEL {
+            let name = id.part_name("state");
+            let part = blocking(move || copy_files(&root, &excluded, &staging, &name)).await?;
+            return Ok(AppState::Volume { part });
+        }
+        let base = timeout(BASE_TIMEOUT, self.stage_base(id, &staging)).await.unwrap_or(Ok(None))?;
+        let packing = Packing { id: id.clone(), base, staging };
+        blocking(move || packing.pack_volume(&root, &excluded).map(AppState::Blocks)).await
+    }
+
+    /// Compresses the kept copy into `staging`.
+    pub(super) async fn compress(
+        &self,
+        frozen: Frozen,
+        level: u32,
+        id: &SnapshotId,
+        staging: &Staging,
+        priority: Priority,
+    ) -> Result<AppState, Error> {
+        let has_blocks = level >= BLOCKS_LEVEL;
+        let base = if has_blocks { self.stage_base(id, staging).await? } else { None };
+        let packing = Packing { id: id.clone(), base, staging: staging.clone() };
+        let work = move || {
+            if has_blocks {
+                return packing.pack_frozen(&frozen).map(AppState::Blocks);
+            }
+            let part = frozen.archive(&packing.staging, packing.id.part_name("state"))?;
+            Ok(AppState::Volume { part })
+        };
+        let mut job = Job::spawn(work);
+        if priority == Priority::Background {
+            tokio::select! {
+                biased;
+                () = job.wait() => {}
+                () = self.0.preempted.notified() => {}
+            }
+        }
+        job.hurry();
+        job.wait().await;
+        let finished = job.take().ok_or_else(|| Error::failed("the compression has stopped"))??;
+        Ok(finished.output?)
+    }
+
+    async fn stage_base(&self, id: &SnapshotId, staging: &Staging) -> Result<Option<Blocks>, Error> {
+        let Some((active, catalog)) = self.active().zip(self.catalog()) else { return Ok(None) };
+        let Some(base) = base::choose(id, &catalog, active.settings.configured.keep) else { return Ok(None) };
+        match self.stage_part(self.store()?, &base.index, staging).await {
+            Err(Error::Missing(_) | Error::Damaged(_)) => Ok(None),
+            staged => staged.map(|()| Some(base)),
+        }
+    }
+
+    async fn stage_part(&self, store: Arc<dyn Store>, part: &Part, staging: &Staging) -> Result<(), Error> {
+        let part = part.clone();
+        let staging = staging.clone();
+        let staged = self.on_main_runtime(async move { fetch_or_mark(&*store, &part, &staging).await });
+        staged.await.inspect_err(|_| self.0.stale.notify_one())
+    }
+
+    /// Makes a volume that has not been released equal to a snapshot's files. Dropping the future cancels that.
+    ///
+    /// After an error, the volume holds a mix of both until it is restored or reset.
+    pub(crate) async fn restore_volume(
+        &self,
+        snapshot: &Candidate,
+        volume: Arc<Volume>,
+    ) -> Result<Restored, Error> {
+        let started = Instant::now();
+        let store = snapshot.store.clone();
+        let staging = self.staging()?.create()?;
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let blocks = match snapshot.manifest.state.clone() {
+            AppState::Blocks(blocks) => blocks,
+            AppState::Volume { part } => {
+                self.stage_part(store, &part, &staging).await?;
+                let archive = PartReader::open(&staging, &part)?;
+                blocking(move || Ok(volume.reset(Some(archive))?)).await?;
+                return Ok(Restored { fetched_bytes: part.bytes, ..Restored::default() });
+            }
+            AppState::Http { .. } | AppState::Commands { .. } => {
+                return Err(Error::failed("the snapshot has no files"));
+            }
+        };
+        self.stage_part(store.clone(), &blocks.index, &staging).await?;
+        let snapshots = self.clone();
+        let restored = blocking(move || {
+            let mut fetch = |part: &Part| {
+                // Its own directory frees each pack's space as soon as it has been read.
+                let staging = snapshots.staging()?.create()?;
+                let staged = cancel.run_until_cancelled(snapshots.stage_part(store.clone(), part, &staging));
+                ambient::block_on(staged).flatten().ok_or_else(cancelled)??;
+                Ok(PartReader::open(&staging, part)?)
+            };
+            let _writing = volume.lock()?;
+            if cancel.is_cancelled() {
+                return Err(cancelled());
+            }
+            restore(volume.root(), &blocks, &staging, &mut fetch, &cancel)
+        })
+        .await?;
+        let Restored { kept_bytes, written_bytes, fetched_bytes } = restored;
+        tracing::info!(kept_bytes, written_bytes, fetched_bytes, took = ?started.elapsed(), "restored the volume");
+        Ok(restored)
+    }
+}
