@@ -5,6 +5,7 @@
 pub(crate) mod calls;
 pub(crate) mod cloud_event;
 pub(crate) mod note;
+pub(crate) mod pacing;
 pub(crate) mod revisions;
 pub(crate) mod rounds;
 pub(crate) mod snapshot_key;

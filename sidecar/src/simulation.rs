@@ -240,6 +240,12 @@ impl Sidecar {
         })
     }
 
+    /// The intervals that pacing has lengthened.
+    #[must_use]
+    pub fn paced(&self) -> decree_wire::pacing::Paced {
+        self.snapshots.paced()
+    }
+
     fn write_history(&self, log: Arc<dyn Log>) -> Task {
         let replica = self.replica.clone();
         let agent = self.pod.clone();

@@ -1,6 +1,7 @@
 //! Small helpers that several layers share.
 
 pub(crate) mod ambient;
+pub(crate) mod background;
 pub(crate) mod decompress;
 pub(crate) mod file_lock;
 pub(crate) mod https;

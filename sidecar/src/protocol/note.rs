@@ -3,9 +3,9 @@
 //! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
 //! it, so notes need no change of the log's protocol level and do not prevent a rollback.
 //!
-//! Notes have seven versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
-//! origins and resyncs, and 7 `comparison` and verified resyncs. A sidecar ignores a note that it does not know. For
-//! example, an aborted response stays poison for one that predates `aborted`.
+//! Notes have eight versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
+//! origins and resyncs, 7 `comparison` and verified resyncs, and 8 `pacing`. A sidecar ignores a note that it does not
+//! know. For example, an aborted response stays poison for one that predates `aborted`.
 
 use decree_wire::control::{Barrier, Control};
 use decree_wire::entry::Body;
@@ -13,6 +13,7 @@ use decree_wire::position::Position;
 use decree_wire::resync::Resync;
 use serde::{Deserialize, Serialize};
 
+use super::pacing;
 use crate::log::NewEntry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +51,7 @@ pub(crate) enum Content {
     Handover(HandoverNote),
     Ballot(Ballot),
     Comparison(Comparison),
+    Pacing(pacing::Report),
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
         position: Position,
@@ -377,6 +379,10 @@ mod tests {
                     asks: true,
                 }),
                 r#""comparison":{"position":4,"vote":"0000000a","asks":true}"#,
+            ),
+            (
+                Content::Pacing(pacing::Report { activity: pacing::Activity::Check, seconds: 35 }),
+                r#""pacing":{"activity":"check","seconds":35}"#,
             ),
             (Content::KeepsUp(false), r#""keepsUp":false"#),
         ] {

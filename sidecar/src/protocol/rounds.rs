@@ -10,12 +10,12 @@
 //! snapshot only if a majority agrees. This needs no operator and works on every backend.
 //!
 //! Agents that stay silent for 15 seconds are not counted. A lagging agent therefore says regularly that it is behind,
-//! or the winner could take its own vote for a majority.
+//! or the winner could take its own vote for a majority. An agent that is still hashing its state says so with `Working`.
 //!
 //! A sidecar that predates the state hash in a vote counts such a vote as differing, and leaves the snapshot to a newer
 //! agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use decree_wire::position::Position;
@@ -30,6 +30,8 @@ pub(crate) const LEASE: Duration = Duration::from_secs(15);
 const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an agent without any other vote waits for agents that say that they are behind.
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long to wait for agents that say that they are still hashing.
+const HASH_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long to wait for digests if no other agent is known.
 const DISCOVERY_TIME: Duration = Duration::from_secs(2);
 /// Bounds of the pause between requests that keep losing although no round begins.
@@ -66,6 +68,8 @@ pub(crate) struct Rounds {
     pub(crate) anchor: Option<Position>,
     /// The token of this process's last request.
     pub(crate) token: Option<String>,
+    /// When this process read that the anchor was stored.
+    saved_at: Option<Instant>,
     last_start: Option<Position>,
     /// When this agent's last request lost, and how long it pauses from then. `None` once a round begins.
     backoff: Option<(Instant, Duration)>,
@@ -75,6 +79,8 @@ pub(crate) struct Rounds {
     /// The agents that have said that they are behind since shortly before the last round, with the log time at which
     /// they last did, and when that was read.
     behind: BTreeMap<String, (i64, Instant)>,
+    /// When each agent last said that it is working on a round, by round.
+    working: BTreeMap<Position, BTreeMap<String, Instant>>,
 }
 
 #[derive(Debug)]
@@ -87,6 +93,10 @@ struct Open {
 impl Rounds {
     pub(crate) fn anchored_at(anchor: Option<Position>) -> Self {
         Self { anchor, ..Self::default() }
+    }
+
+    pub(crate) fn has_saved_within(&self, period: Duration) -> bool {
+        self.saved_at.is_some_and(|time| time.elapsed() < period)
     }
 
     pub(crate) fn has_voted(&self, round: Position, agent: &str) -> bool {
@@ -126,6 +136,10 @@ impl Rounds {
                 }
             }
             Step::Working { round } => {
+                self.working.entry(*round).or_default().insert(agent.to_owned(), now);
+                if self.working.len() > KEPT_ROUNDS {
+                    self.working.pop_first();
+                }
                 for open in self.open.iter_mut().filter(|open| open.round == *round) {
                     open.renewed = now;
                 }
@@ -138,6 +152,7 @@ impl Rounds {
                     self.unsaved.bytes -= open.unsaved.bytes;
                     self.unsaved.delivery_time -= open.unsaved.delivery_time;
                     self.anchor = Some(*round);
+                    self.saved_at = Some(now);
                 }
             }
             Step::Purged => {}
@@ -168,6 +183,7 @@ impl Rounds {
     ///
     /// The size of the class is estimated from earlier rounds and from the agents that are behind. After the timeout,
     /// only the votes that arrived count, but the agent's own is not enough while another is known to be alive.
+    /// An agent that is still hashing extends the timeout.
     pub(crate) fn confirms(
         &self,
         round: Position,
@@ -178,12 +194,16 @@ impl Rounds {
         let others = self.votes.get(&round).into_iter().flatten().filter(|(voter, _)| *voter != agent);
         let received = others.clone().count() + 1;
         let agreeing = others.filter(|(_, other)| other.agrees_with(vote)).count() + 1;
-        let late = self.behind.iter().filter(|(other, _)| *other != agent && !self.has_voted(round, other));
+        let is_missing = |other: &str| other != agent && !self.has_voted(round, other);
+        let hashing = self.working.get(&round).into_iter().flatten().filter(|(other, _)| is_missing(other));
+        let behind = self.behind.iter().map(|(other, (_, read))| (other, read));
+        let late = behind.filter(|(other, _)| is_missing(other)).chain(hashing.clone());
         let earlier = self.votes.range(..round).map(|(_, votes)| votes.len()).max().unwrap_or(0);
         if earlier <= 1 && waited < DISCOVERY_TIME {
             return None;
         }
-        let expected = earlier.max(received + late.clone().count());
+        let late_agents: BTreeSet<_> = late.clone().map(|(other, _)| other).collect();
+        let expected = earlier.max(received + late_agents.len());
         if agreeing * 2 > expected {
             return Some(Ok(()));
         }
@@ -193,7 +213,10 @@ impl Rounds {
         if waited < VOTE_TIMEOUT {
             return None;
         }
-        let last_late_read = if received == 1 { late.map(|(_, (_, read))| *read).max() } else { None };
+        if hashing.clone().any(|(_, read)| read.elapsed() < LEASE) {
+            return (waited >= HASH_TIMEOUT).then_some(Err(Unconfirmed::Alone));
+        }
+        let last_late_read = if received == 1 { late.map(|(_, read)| *read).max() } else { None };
         match last_late_read {
             Some(read) if read.elapsed() < LEASE && waited < BEHIND_TIMEOUT => None,
             Some(_) => Some(Err(Unconfirmed::Alone)),
@@ -378,5 +401,24 @@ mod tests {
         vote(&mut rounds, "c", &own.0);
         assert_eq!(rounds.confirms(Position(2), "a", &own, VOTE_TIMEOUT), Some(Ok(())));
         assert!(rounds.is_seconded(Position(2), "a", &own));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn agents_that_are_still_hashing_are_awaited_and_can_outvote_the_quick_ones() {
+        let mut rounds = Rounds::default();
+        let verdict = |rounds: &Rounds, waited| rounds.confirms(Position(2), "a", &Vote("x".into()), waited);
+        vote(&mut rounds, "a", "x");
+        vote(&mut rounds, "b", "x");
+        for agent in ["a", "c", "d", "e"] {
+            rounds.observe(Position(9), agent, &Step::Working { round: Position(2) }, Instant::now());
+        }
+        assert_eq!(verdict(&rounds, BEHIND_TIMEOUT), None);
+        assert_eq!(verdict(&rounds, HASH_TIMEOUT), Some(Err(Unconfirmed::Alone)));
+        tokio::time::advance(LEASE).await;
+        assert_eq!(verdict(&rounds, BEHIND_TIMEOUT), Some(Ok(())), "they have gone silent");
+        for agent in ["c", "d", "e"] {
+            vote(&mut rounds, agent, "y");
+        }
+        assert_eq!(verdict(&rounds, BEHIND_TIMEOUT), Some(Err(Unconfirmed::Outvoted)));
     }
 }

@@ -1,35 +1,44 @@
 //! Takes part in a snapshot round: votes, and captures the replica and its application if this agent has won.
+//!
+//! From protocol level 21, commands wait only for the copy. A background job then hashes it, compresses it and votes.
 
-use decree_wire::comparison::StateHash;
 use decree_wire::document::snapshots::Source;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::checks::worker::{Occasion, wait_for_handlers};
-use super::checks::{Checks, hash_state};
+use super::checks::check::{self, Check, Checked, Occasion};
+use super::checks::worker::wait_for_handlers;
+use super::checks::{Checks, read_state};
 use super::context::Context;
 use super::core::current::Current;
 use super::delivery::Dispatcher;
+use super::journal;
 use super::pipeline::{Pipeline, SkipWatch};
 use super::ports::snapshots::SnapshotAccess;
 use super::schema::{Checkpoint, LastEntry};
 use super::values::Values;
 use crate::app::instance::verdict::Observation;
+use crate::protocol::pacing::Activity;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
-use crate::snapshot::capture::{Capture, CapturedState};
-use crate::snapshot::error::{Error, blocking};
-use crate::snapshot::manifest::{AppState, SnapshotId};
+use crate::snapshot::capture::CapturedState;
+use crate::snapshot::error::Error;
+use crate::snapshot::ignored::Ignored;
+use crate::snapshot::kept::Frozen;
+use crate::snapshot::manifest::SnapshotId;
 use crate::snapshot::observe::Task;
 use crate::snapshot::part::PartWriter;
+use crate::snapshot::spool::Spool;
 use crate::snapshot::staging::Staging;
 
 pub(crate) mod class_start;
+mod draft;
 pub(crate) mod export;
 mod pending_events;
 
+use draft::{Draft, DraftState};
 use export::ReplicaExport;
 
 /// A round or a handover at the entry `last`.
@@ -59,22 +68,32 @@ impl<'a> Round<'a> {
     }
 
     /// Votes or captures, unless the application may be past the checkpoint.
-    pub(super) async fn take_part(mut self, task: Task, stop: &CancellationToken) {
+    pub(super) async fn take_part(
+        mut self,
+        task: Task,
+        stop: &CancellationToken,
+    ) -> Result<(), journal::Error> {
         // Commands that overtook the round may have been in flight when the previous pass ended.
         let last_received = self.dispatcher.attempts().received().map(|batch| *batch.end());
         if !self.dispatcher.is_at_checkpoint() || last_received > Some(self.last.position) {
-            return;
+            return Ok(());
         }
         // To the other agents, this is like a slow delivery.
         self.dispatcher.report.set_delivering(Some(Instant::now()));
-        stop.run_until_cancelled(self.run(task)).await;
+        let result = stop.run_until_cancelled(self.run(task)).await;
         self.dispatcher.report.set_delivering(None);
+        result.unwrap_or(Ok(()))
     }
 
     /// Stores a handover's snapshot, whose `key` has the round's position. The state must still match any `vote`.
     pub(super) async fn save(&mut self, key: SnapshotKey, vote: Option<&Vote>) -> Result<(), Error> {
         self.dispatcher.report.set_working(true);
-        let capture = self.capture(key.origin_of, vote.is_some_and(Vote::lacks_route)).await?;
+        self.access.snapshots.reclaim_kept_copy();
+        self.checks.drain().await?;
+        let (draft, check) = Box::pin(self.capture(key.origin_of, Occasion::Snapshot)).await?;
+        let checked = self.checks.finish_now(check).await;
+        let own_vote = check::vote(self.digest(), &self.context.options.agent, checked.as_ref());
+        let capture = draft.complete(own_vote, checked.as_ref(), vote.is_some_and(Vote::lacks_route))?;
         self.dispatcher.report.set_working(false);
         if vote.is_some_and(|vote| capture.vote != *vote) {
             return Err(Error::failed("the application's state changed after the vote"));
@@ -82,41 +101,75 @@ impl<'a> Round<'a> {
         self.access.snapshots.store_confirmed(capture).await
     }
 
-    async fn run(&mut self, task: Task) {
-        let Task::Capture(sender) = task else {
-            let (vote, _) = self.vote().await;
-            return self.access.snapshots.vote(self.last.position, vote);
+    async fn run(&mut self, task: Task) -> Result<(), journal::Error> {
+        let snapshots = self.access.snapshots.clone();
+        let round = self.last.position;
+        let is_late = self.checks.state.finishes_late(Occasion::Round);
+        let hashing = is_late.then(|| snapshots.begin_hashing(Some(round)));
+        self.checks.drain().await?;
+        let started = Instant::now();
+        let (won, check) = match task {
+            Task::Vote => {
+                snapshots.reclaim_kept_copy();
+                (None, self.read_state(Occasion::Round, None).await)
+            }
+            Task::Capture(sender) => {
+                self.dispatcher.report.set_working(true);
+                let captured = Box::pin(self.capture(None, Occasion::Round)).await;
+                self.dispatcher.report.set_working(false);
+                match captured {
+                    Ok((draft, check)) => (Some((draft, sender)), check),
+                    Err(error) => {
+                        // The receiver is gone if the sidecar is stopping.
+                        let _ = sender.send(Err(error));
+                        return Ok(());
+                    }
+                }
+            }
         };
-        self.dispatcher.report.set_working(true);
-        let captured = self.capture(None, false).await;
-        self.dispatcher.report.set_working(false);
-        if let Ok(capture) = &captured {
-            self.access.snapshots.vote(self.last.position, capture.vote.clone());
+        let activity = won.is_some().then_some(Activity::Snapshot);
+        let digest = self.digest();
+        let agent = self.context.options.agent.clone();
+        let conclude = move |checked: Option<&Checked>| {
+            let _hashing = hashing;
+            let vote = check::vote(digest, &agent, checked);
+            let Some((draft, sender)) = won else { return snapshots.vote(round, vote) };
+            let captured = draft.complete(vote.clone(), checked, false);
+            if captured.is_ok() {
+                snapshots.vote(round, vote);
+            }
+            let _ = sender.send(captured);
+        };
+        if is_late {
+            self.checks.finish_late(check, started.elapsed(), activity, conclude).await;
+        } else {
+            conclude(self.checks.finish_now(check).await.as_ref());
         }
-        // The receiver is gone if the sidecar is stopping.
-        let _ = sender.send(captured);
+        self.checks.settle()
     }
 
-    /// This replica's vote, and the state check that went into it.
-    pub(super) async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
-        let state =
-            hash_state(self.context, self.dispatcher, self.checks, self.last.position, Occasion::Snapshot)
-                .await;
-        let digest = self.current.checkpoint.chain.at(self.last.position).hash;
-        let vote = match (&state, self.checks.state.path()) {
-            (Ok(Some(state)), _) => Vote::with_state(&digest, &state.path, &state.hash),
-            (Err(why), Some(path)) if self.checks.state.lacks_route(why) => {
-                Vote::without_route(&digest, &path)
-            }
-            (Err(why), Some(path)) => {
-                Vote::with_failed_check(&digest, &path, &self.context.options.agent, why)
-            }
-            (Ok(None) | Err(_), _) => Vote(digest),
-        };
-        (vote, state)
+    /// This replica's vote in a handover.
+    pub(super) async fn vote(&mut self) -> Vote {
+        self.access.snapshots.reclaim_kept_copy();
+        let check = self.read_state(Occasion::Snapshot, None).await;
+        let checked = self.checks.finish_now(check).await;
+        check::vote(self.digest(), &self.context.options.agent, checked.as_ref())
     }
 
-    async fn capture(&mut self, origin_of: Option<Position>, may_lack_route: bool) -> Result<Capture, Error> {
+    fn digest(&self) -> String {
+        self.current.checkpoint.chain.at(self.last.position).hash
+    }
+
+    async fn read_state(&mut self, occasion: Occasion, frozen: Option<Frozen>) -> Option<Check> {
+        read_state(self.context, self.dispatcher, self.checks, self.last.position, occasion, frozen).await
+    }
+
+    /// Does the part of a snapshot for which commands must wait.
+    async fn capture(
+        &mut self,
+        origin_of: Option<Position>,
+        occasion: Occasion,
+    ) -> Result<(Draft, Option<Check>), Error> {
         let unprocessed = || Error::failed("the replica has processed no entry");
         if self.skips.has_changed() {
             return Err(Error::failed("the skipped commands have just changed"));
@@ -131,25 +184,16 @@ impl<'a> Round<'a> {
             origin_of,
         };
         let staging = self.access.snapshots.staging()?.create()?;
-        let state =
+        let (state, frozen) =
             match self.access.snapshots.settings().map(|settings| settings.source()).unwrap_or_default() {
-                Source::Commands { rules } => CapturedState::Commands(rules),
-                source => {
-                    CapturedState::Copied(self.copy_state(source, &staging, id.part_name("state")).await?)
-                }
+                Source::Commands { rules } => (DraftState::Captured(CapturedState::Commands(rules)), None),
+                source => self.copy_state(source, &staging, &id, occasion).await?,
             };
         // After the copy, so that the hash also shows a loss of state during it.
-        let (vote, state_hash) = self.vote().await;
-        let state_hash = match state_hash {
-            Ok(hash) => hash,
-            Err(_) if may_lack_route && vote.lacks_route() => None,
-            Err(why) => return Err(Error::Failed(format!("cannot check the state: {why}"))),
-        };
+        let check = self.read_state(occasion, frozen).await;
         let context = self.context;
-        let has_changed = context.state.status.read().findings.has_warning(reason::STATE_CHANGED);
-        if has_changed && !context.admission.is_chosen() {
-            return Err(Error::failed("the application's state changed without a command"));
-        }
+        let had_changed = context.state.status.read().findings.has_warning(reason::STATE_CHANGED);
+        let is_chosen = context.admission.is_chosen();
         let Current { checkpoint, settings, totals, schedules, subscriptions } = self.current;
         let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
         let settings = settings.log.clone();
@@ -172,7 +216,8 @@ impl<'a> Round<'a> {
                 totals,
                 schedules,
                 subscriptions: subscriptions.clone(),
-                state_hash,
+                state_hash: None,
+                pacing: self.checks.pacing.agreed,
             },
             journal: context.state.journal.freeze(),
             swept,
@@ -182,7 +227,7 @@ impl<'a> Round<'a> {
             calls: self.access.calls.clone(),
             snapshots: self.access.snapshots.clone(),
         });
-        Ok(Capture { id, vote, skips, revisions, staging, state, export })
+        Ok((Draft { id, skips, revisions, staging, state, export, had_changed, is_chosen }, check))
     }
 
     async fn wait_for_worker(&mut self) -> Result<(), Error> {
@@ -195,22 +240,20 @@ impl<'a> Round<'a> {
         &mut self,
         source: Source,
         staging: &Staging,
-        name: String,
-    ) -> Result<AppState, Error> {
+        id: &SnapshotId,
+        occasion: Occasion,
+    ) -> Result<(DraftState, Option<Frozen>), Error> {
         self.wait_for_worker().await?;
         let state = if let Source::Http { save, .. } = source {
             // The application may serve only one connection at a time.
             self.dispatcher.disconnect().await;
-            let mut out = PartWriter::create(staging, name)?;
+            let part = PartWriter::create(staging, id.part_name("state"))?;
+            let mut out = Box::new(Spool::new(part, self.checks.spool_area(self.context, occasion)));
             let transfer = self.access.app.open_transfer().await.map_err(Error::Failed)?;
             let headers = transfer.save(&save, &mut out).await.map_err(Error::Failed)?;
-            AppState::Http { part: out.finish()?, content_type: headers.content_type, length: headers.length }
+            (DraftState::Exported(out, headers), None)
         } else {
-            let missing =
-                || Error::failed("this pod was created before agents[].snapshot.volume was set; restart it");
-            let volume = self.context.volume.clone().ok_or_else(missing)?;
-            let staging = staging.clone();
-            AppState::Volume { part: blocking(move || volume.capture(&staging, &name)).await? }
+            self.copy_volume(staging, id).await?
         };
         // A restarted application or a new worker would have exported an empty state.
         self.wait_for_worker().await?;
@@ -219,5 +262,25 @@ impl<'a> Round<'a> {
             true => Ok(state),
             false => Err(Error::failed("the application restarted during the snapshot")),
         }
+    }
+
+    /// Also returns the kept copy, if there is room for it, so that the state check hashes exactly what is stored.
+    async fn copy_volume(
+        &mut self,
+        staging: &Staging,
+        id: &SnapshotId,
+    ) -> Result<(DraftState, Option<Frozen>), Error> {
+        let missing =
+            || Error::failed("this pod was created before agents[].snapshot.volume was set; restart it");
+        let root = self.context.volume.as_ref().ok_or_else(missing)?.root();
+        let snapshots = &self.access.snapshots;
+        let excluded = Ignored::new(&self.current.settings.class.extensions.snapshot_exclude);
+        let level = self.current.settings.log.level();
+        let frozen = snapshots.kept()?.capture(root, &excluded, |_| false).await?;
+        let state = match &frozen {
+            Some(frozen) => CapturedState::frozen(frozen.clone(), level),
+            None => CapturedState::Copied(snapshots.copy_volume(root, &excluded, level, id, staging).await?),
+        };
+        Ok((DraftState::Captured(state), frozen))
     }
 }

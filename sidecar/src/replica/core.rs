@@ -204,6 +204,11 @@ impl Core {
         self.queue.front().map(Arc::as_ref)
     }
 
+    /// Whether the application aborted its response to the last entry.
+    pub(super) fn follows_abort(&self) -> bool {
+        self.follows_abort
+    }
+
     /// Starts on the next entries. Call it only once every earlier effect has been performed.
     pub(super) fn step(&mut self, conditions: &Conditions<'_>) {
         if self.has_keys() && self.step_overlapping(conditions) {

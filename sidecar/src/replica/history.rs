@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::protocol::note::{Comparison, HistoryRecord};
+use crate::protocol::pacing::{Activity, Report};
 use crate::protocol::vote::Vote;
 
 mod early;
@@ -119,6 +120,8 @@ pub(super) struct SharedHistory {
     pub(super) recent: Mutex<RecentResponses>,
     /// The note that waits to be appended.
     pub(super) comparison: Mutex<Option<Comparison>>,
+    /// The same for pacing.
+    pub(super) costs: Mutex<BTreeMap<Activity, Report>>,
 }
 
 impl SharedHistory {
@@ -133,6 +136,11 @@ impl SharedHistory {
             _ => *waiting = Some(Comparison { position, vote: vote.0, asks }),
         }
         self.changed.notify_one();
+    }
+
+    /// Whether the history writer has nothing to do until it is notified.
+    pub(super) fn is_idle(&self) -> bool {
+        self.read().is_idle() && self.comparison.lock().is_none() && self.costs.lock().is_empty()
     }
 
     pub(super) fn read(&self) -> impl std::ops::Deref<Target = History> {

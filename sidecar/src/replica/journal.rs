@@ -22,6 +22,7 @@ use super::dispute::{Dispute, StoredDispute};
 use super::schema::{
     ApplyResult, Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
+use crate::protocol::pacing::Pacing;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::util::file_lock::FileLock;
 
@@ -61,6 +62,8 @@ const REPLAY_TARGET: &str = "remembered";
 const MISMATCH: &str = "differs";
 const CONTRADICTIONS: &str = "contradictions";
 const DISPUTE: &str = "dispute";
+/// Written only once the log is at protocol level 21, at which older sidecars halt.
+const PACING: &str = "pacing";
 const REBOOTED: &str = "rebooted";
 /// The instance that was already listening when a journal from another boot was discarded.
 const SURVIVOR: &str = "survivor";
@@ -101,6 +104,8 @@ pub(super) trait FindingStore: Send + Sync + std::fmt::Debug {
     fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error>;
 
     fn save_dispute(&self, dispute: Option<&Dispute>) -> Result<(), Error>;
+
+    fn save_pacing(&self, pacing: &Pacing) -> Result<(), Error>;
 }
 
 /// Adds the rows of a ledger, whose entries before `unwritten` the journal already has.
@@ -124,6 +129,10 @@ impl FindingStore for Journal {
     fn save_dispute(&self, dispute: Option<&Dispute>) -> Result<(), Error> {
         let stored = dispute.cloned().map(StoredDispute::V1);
         self.write(|batch| put_or_remove(batch, DISPUTE, stored.as_ref()))
+    }
+
+    fn save_pacing(&self, pacing: &Pacing) -> Result<(), Error> {
+        self.write(|batch| put(batch, PACING, pacing))
     }
 }
 
@@ -163,6 +172,7 @@ impl Journal {
                 SURVIVOR,
                 CONTRADICTIONS,
                 DISPUTE,
+                PACING,
             ] {
                 batch.remove(row);
             }

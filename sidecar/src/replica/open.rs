@@ -127,6 +127,7 @@ impl Replica {
         dispatcher.failures.resume(recovered.intent.as_ref(), max_attempts)?;
         checks.replay.resume(recovered.contradictions, recovered.mismatch);
         checks.peers.resume(recovered.dispute);
+        checks.pacing.agreed = recovered.pacing;
         context.admission.resume(checkpointer.revisions(), checkpointer.checkpoint().map(Checkpoint::next));
 
         let class = context.config.class.clone();

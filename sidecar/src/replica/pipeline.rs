@@ -72,6 +72,7 @@ impl Pipeline {
 
     /// Continues after a snapshot with these values.
     pub(super) fn adopt(&mut self, values: &Values, config: &Config, lineage: &Lineage) -> Result<(), Error> {
+        self.checks.pacing.adopt(values.pacing)?;
         let current = self.checkpointer.adopt(values, config, lineage, self.dispatcher.attempts())?;
         self.dispatcher.failures.attempts_saved();
         for observer in self.observers.with(&mut self.checks) {

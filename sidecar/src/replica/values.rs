@@ -14,6 +14,7 @@ use super::core::schedules::ActiveSchedules;
 use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
 use crate::log::StoredEntry;
+use crate::protocol::pacing::Pacing;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::snapshot::error::Error;
 
@@ -35,6 +36,9 @@ pub(crate) struct Values {
     /// The result of `app.stateCheck` at the snapshot's position, on which a majority agreed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) state_hash: Option<StateHash>,
+    /// Empty below protocol level 21.
+    #[serde(default, skip_serializing_if = "Pacing::is_empty")]
+    pub(super) pacing: Pacing,
 }
 
 impl Values {
@@ -51,6 +55,7 @@ impl Values {
             schedules: ActiveSchedules::default(),
             subscriptions: Ledger::default(),
             state_hash: None,
+            pacing: Pacing::default(),
         }
     }
 

@@ -13,10 +13,13 @@ use decree_wire::file_state::{self, Part};
 use rustix::fs::FileType;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
+use super::ignored::Ignored;
 use super::staging::Staging;
+use super::volume::content::{self, Fingerprints};
 use super::volume::folder::Folder;
+use crate::util::background;
 
-pub(crate) mod ignored;
+pub(crate) mod memo;
 pub(crate) mod rows;
 mod sqlite;
 pub(crate) mod stamp;
@@ -24,7 +27,7 @@ mod stores;
 #[cfg(test)]
 mod tests;
 
-use ignored::Ignored;
+use memo::Databases;
 use sqlite::Database;
 use stamp::Stamp;
 
@@ -42,10 +45,91 @@ pub(crate) struct FileState {
     pub(crate) uncompared: Vec<String>,
 }
 
-/// Hashes the files under `root`. Databases are copied to `staging`, one at a time.
-pub(crate) fn hash(root: &Path, ignored: &Ignored, staging: &Staging) -> io::Result<FileState> {
-    let mut walk = Walk { staging, parts: Vec::new(), uncompared: Vec::new() };
-    let sum = walk.folder(&Folder::root(root)?, ignored, false)?;
+/// What a hash leaves out within a directory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scope {
+    /// Files, tables and columns.
+    pub(crate) ignored: Ignored,
+    /// The paths that snapshots lack. Not even their names count, so that a volume and its copy have the same hash.
+    pub(crate) excluded: Ignored,
+}
+
+impl Scope {
+    pub(crate) fn new(ignored: &[String], excluded: &[String]) -> Self {
+        Self { ignored: Ignored::new(ignored), excluded: Ignored::new(excluded) }
+    }
+}
+
+/// Hashes the files of a running application. Databases are copied to `staging`, one at a time.
+pub(crate) fn hash(root: &Path, scope: &Scope, staging: &Staging) -> io::Result<FileState> {
+    walk(root, scope, Source::Live(staging))
+}
+
+/// The results for the bytes that were hashed last. It is valid for one [`Scope`].
+#[derive(Debug, Default)]
+pub(crate) struct Memo {
+    volume: Option<(u128, FileState)>,
+    databases: Databases,
+}
+
+impl Memo {
+    /// For a volume that was verified against a snapshot with this `hash`, and that no application has opened yet.
+    pub(crate) fn of_restored(root: &Path, scope: &Scope, hash: String) -> io::Result<Self> {
+        let state = FileState { hash, ..walk(root, scope, Source::Known)? };
+        Ok(Self { volume: Some((read_key(root, scope)?, state)), databases: Databases::default() })
+    }
+
+    /// Reads the files under `root`, and returns their hash if their bytes are known.
+    pub(crate) fn recall(&self, root: &Path, scope: &Scope) -> io::Result<Option<FileState>> {
+        Ok(self.get(read_key(root, scope)?))
+    }
+
+    /// Hashes a copy that does not change. `files` are its fingerprints.
+    pub(crate) fn hash_copy(
+        &mut self,
+        root: &Path,
+        files: &Fingerprints,
+        scope: &Scope,
+        staging: &Staging,
+    ) -> io::Result<FileState> {
+        let key = memo::volume_key(root, files, &scope.ignored);
+        if let Some(state) = self.get(key) {
+            return Ok(state);
+        }
+        let before = std::mem::take(&mut self.databases);
+        let state =
+            walk(root, scope, Source::Copy { root, files, staging, before, after: &mut self.databases })?;
+        self.volume = Some((key, state.clone()));
+        Ok(state)
+    }
+
+    fn get(&self, key: u128) -> Option<FileState> {
+        let (known, state) = self.volume.as_ref()?;
+        (*known == key).then(|| state.clone())
+    }
+}
+
+fn read_key(root: &Path, scope: &Scope) -> io::Result<u128> {
+    Ok(memo::volume_key(root, &content::fingerprints(root, &scope.excluded)?, &scope.ignored))
+}
+
+/// What a walk reads.
+enum Source<'a> {
+    Live(&'a Staging),
+    Copy {
+        root: &'a Path,
+        files: &'a Fingerprints,
+        staging: &'a Staging,
+        before: Databases,
+        after: &'a mut Databases,
+    },
+    /// Files whose hash is known. The walk only lists the stores that it leaves out.
+    Known,
+}
+
+fn walk(root: &Path, scope: &Scope, source: Source<'_>) -> io::Result<FileState> {
+    let mut walk = Walk { source, parts: Vec::new(), uncompared: Vec::new() };
+    let sum = walk.folder(&Folder::root(root)?, scope, false)?;
     Ok(FileState { hash: file_state::encode(sum.hash, &walk.parts), uncompared: walk.uncompared })
 }
 
@@ -66,15 +150,15 @@ impl Sum {
 }
 
 struct Walk<'a> {
-    staging: &'a Staging,
+    source: Source<'a>,
     parts: Vec<(Part, u32)>,
     uncompared: Vec<String>,
 }
 
 impl Walk<'_> {
     /// Within the directory of a store, only SQLite databases are compared.
-    fn folder(&mut self, folder: &Folder, ignored: &Ignored, is_in_store: bool) -> io::Result<Sum> {
-        let names = folder.names()?;
+    fn folder(&mut self, folder: &Folder, scope: &Scope, is_in_store: bool) -> io::Result<Sum> {
+        let (names, excluded): (Vec<_>, Vec<_>) = folder.retained(&scope.excluded)?.into_iter().unzip();
         let store = if is_in_store { None } else { stores::of_folder(&names) };
         let name = format!("{}/", folder.path.display());
         if let Some(store) = store {
@@ -82,9 +166,11 @@ impl Walk<'_> {
         }
         let first_part = self.parts.len();
         let mut sum = Sum::default();
-        for name in &names {
-            let Some(ignored) = ignored.within(&name.to_string_lossy()) else { continue };
-            match self.entry(folder, name, &names, &ignored, is_in_store || store.is_some()) {
+        for (name, excluded) in names.iter().zip(excluded) {
+            background::checkpoint()?;
+            let Some(ignored) = scope.ignored.within(&name.to_string_lossy()) else { continue };
+            let scope = Scope { ignored, excluded };
+            match self.entry(folder, name, &names, &scope, is_in_store || store.is_some()) {
                 // It was temporary.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 found => sum.add(found?),
@@ -102,12 +188,12 @@ impl Walk<'_> {
         folder: &Folder,
         name: &OsStr,
         siblings: &[OsString],
-        ignored: &Ignored,
+        scope: &Scope,
         is_in_store: bool,
     ) -> io::Result<Sum> {
         let path = folder.path.join(name);
         match FileType::from_raw_mode(folder.stat(name)?.st_mode) {
-            FileType::Directory => self.folder(&folder.subfolder(name)?, ignored, is_in_store),
+            FileType::Directory => self.folder(&folder.subfolder(name)?, scope, is_in_store),
             FileType::Symlink if !is_in_store && !stores::is_auxiliary(name, siblings) => {
                 Ok(self.add(&path, None, xxh3_128(folder.link_target(name)?.as_bytes())))
             }
@@ -115,13 +201,16 @@ impl Walk<'_> {
                 let mut head = Vec::new();
                 folder.open(name)?.take(stores::HEAD_BYTES).read_to_end(&mut head)?;
                 if head.starts_with(sqlite::MAGIC) {
-                    return self.database(folder, name, ignored);
+                    return self.database(folder, name, &scope.ignored);
                 }
                 if head.is_empty() || is_in_store {
                     return Ok(Sum::default());
                 }
                 if let Some(store) = stores::of_file(&head) {
                     self.skip(&path.to_string_lossy(), store);
+                    return Ok(Sum::default());
+                }
+                if let Source::Known = self.source {
                     return Ok(Sum::default());
                 }
                 Ok(self.add(&path, None, content_hash(folder, name)?))
@@ -132,9 +221,22 @@ impl Walk<'_> {
 
     fn database(&mut self, folder: &Folder, name: &OsStr, ignored: &Ignored) -> io::Result<Sum> {
         let path = folder.path.join(name);
-        let tables = Database::stage(folder, name, self.staging)?.hashes(ignored);
+        let read =
+            |database: Database| database.hashes(ignored).map_err(|error| sqlite::unreadable(&path, &error));
+        let tables = match &mut self.source {
+            Source::Live(staging) => read(Database::stage(folder, name, staging)?)?,
+            Source::Copy { root, files, staging, before, after } => {
+                let tables = match before.take(&path, files) {
+                    Some(tables) => tables,
+                    None => read(Database::in_copy(root, folder, name, staging)?)?,
+                };
+                after.insert(&path, files, &tables);
+                tables
+            }
+            Source::Known => Vec::new(),
+        };
         let mut sum = Sum::default();
-        for (table, hash) in tables.map_err(|error| sqlite::unreadable(&path, &error))? {
+        for (table, hash) in tables {
             sum.add(self.add(&path, Some(table), hash));
         }
         Ok(sum)
@@ -170,6 +272,7 @@ fn content_hash(folder: &Folder, name: &OsStr) -> io::Result<u128> {
             let mut hash = Xxh3::new();
             let mut buffer = [0; 32 << 10];
             loop {
+                background::checkpoint()?;
                 match file.read(&mut buffer)? {
                     0 => return Ok(hash.digest128()),
                     read => hash.update(&buffer[..read]),

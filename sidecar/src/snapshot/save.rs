@@ -16,17 +16,20 @@ use super::Snapshots;
 use super::capture::Capture;
 use super::error::{Error, blocking};
 use super::publish::Published;
-use super::settings::Settings;
+use super::settings::{Postponement, Settings};
 use crate::log::NewEntry;
 use crate::protocol::note::{Content, Note};
 use crate::protocol::rounds::{LEASE, Unconfirmed, Usage};
 use crate::protocol::vote::Vote;
 use crate::util::ambient::{now_ms, random_id};
+use crate::util::space::Space;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between listings, in case the replica is not reading the entries that announce new snapshots.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const REFRESH_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Interval between measurements of the free space, while snapshots are paced.
+const SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// Backoff after a failed snapshot, which lets another agent try first.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
@@ -64,7 +67,9 @@ impl Snapshots {
             Box::pin(self.keep_catalog()),
             self.append_votes(),
             Box::pin(self.track_log_start()),
+            Box::pin(self.maintain()),
             self.announce_while(is_behind),
+            Box::pin(self.announce_hashing()),
             Box::pin(self.take_when_due(position, is_disputed))
         );
     }
@@ -110,6 +115,23 @@ impl Snapshots {
         }
     }
 
+    /// Keeps the winner of a round waiting for this agent's vote.
+    async fn announce_hashing(&self) {
+        loop {
+            self.0.hashing_began.notified().await;
+            let mut pause = POLL_INTERVAL;
+            while let Some(round) = self.hashing_round() {
+                if timeout(pause, self.0.hashing_began.notified()).await.is_ok() {
+                    pause = POLL_INTERVAL;
+                } else if self.hashing_round() == Some(round) {
+                    // An unavailable log is reported elsewhere.
+                    let is_appended = self.append(Step::Working { round }).await.is_ok();
+                    pause = if is_appended { LEASE / 3 } else { POLL_INTERVAL };
+                }
+            }
+        }
+    }
+
     pub(super) async fn append_note(&self, content: Content) {
         let Some(Settings { class, agent, .. }) = self.settings() else { return };
         let Ok(log) = self.log() else { return };
@@ -127,14 +149,18 @@ impl Snapshots {
     }
 
     async fn take_when_due(&self, position: impl Fn() -> Option<Position>, is_disputed: impl Fn() -> bool) {
-        let area = self.staging().cloned();
-        let volume_bytes = blocking(move || Ok(area?.space()?.size)).await.unwrap_or(u64::MAX);
+        let mut space = self.measure_space().await;
+        let mut measured = Instant::now();
         let started = now_ms();
         let mut backoff = BACKOFF.build();
-        let due = || position().filter(|position| self.is_due(*position, started, volume_bytes));
         loop {
             self.enabled().await;
             sleep(POLL_INTERVAL).await;
+            if self.paced().snapshot_ms.is_some() && measured.elapsed() >= SPACE_INTERVAL {
+                space = self.measure_space().await;
+                measured = Instant::now();
+            }
+            let due = || position().filter(|position| self.is_due(*position, started, space));
             if due().is_none() {
                 continue;
             }
@@ -159,13 +185,20 @@ impl Snapshots {
         }
     }
 
-    fn is_due(&self, position: Position, started: i64, volume_bytes: u64) -> bool {
+    /// A volume that cannot be measured makes no snapshot due, and lets none be postponed.
+    async fn measure_space(&self) -> Space {
+        let area = self.staging().cloned();
+        blocking(move || Ok(area?.space()?)).await.unwrap_or(Space { free: 0, size: u64::MAX })
+    }
+
+    fn is_due(&self, position: Position, started: i64, space: Space) -> bool {
         let Some(active) = self.active() else { return false };
         let Some(catalog) = self.catalog() else { return false };
         let newest = catalog.trusted_of(&active.settings.class).next_back();
         let stored = newest.map(|newest| newest.id.position);
+        let until_age = Duration::from_millis(self.paced().snapshot_ms.unwrap_or(0));
         let rounds = self.0.rounds.lock();
-        if !rounds.may_request(Instant::now()) {
+        if !rounds.may_request(Instant::now()) || self.is_hashing() {
             return false;
         }
         // Only the sidecar configuration says that the skip does not concern this class. A new snapshot says so itself.
@@ -187,7 +220,14 @@ impl Snapshots {
             }
         };
         let age = now_ms().saturating_sub(newest.map_or(started, |newest| newest.time));
-        active.settings.is_due(unsaved, Duration::from_millis(age.max(0).unsigned_abs()), volume_bytes)
+        let age = Duration::from_millis(age.max(0).unsigned_abs());
+        // A snapshot that is still on its way from a peer has only just been taken.
+        let until_age = if stored < rounds.anchor && rounds.has_saved_within(until_age) {
+            Duration::MAX
+        } else {
+            until_age
+        };
+        active.settings.is_due(unsaved, age, space.size, Postponement { until_age, free_bytes: space.free })
     }
 
     /// Asks to take the next snapshot, and takes it unless another agent asked first.
@@ -204,11 +244,20 @@ impl Snapshots {
         }
         let Ok(Ok((round, capture))) = timeout(REPLICA_TIMEOUT, elected).await else { return Ok(()) };
         self.0.busy.store(true, Ordering::Relaxed);
-        let save = async {
+        let preempted = self.0.preempted.notified();
+        let confirm = async {
             let log_start = self.log()?.earliest().await.ok();
             let capture = capture.await.map_err(|_| Error::failed("the replica stopped"))??;
             self.confirm_vote(&capture, is_disputed).await?;
             wait_for_events(&capture).await?;
+            Ok::<_, Error>((capture, log_start))
+        };
+        let save = async {
+            let (capture, log_start) = tokio::select! {
+                biased;
+                confirmed = confirm => confirmed?,
+                () = preempted => return Ok(Published::Lost),
+            };
             self.publish(Arc::new(capture), log_start).await
         };
         let renew_lease = async {
@@ -227,7 +276,7 @@ impl Snapshots {
             tracing::info!(%error, %round, "cannot announce the end of a snapshot");
         }
         if saved? == Published::Lost {
-            tracing::info!(%round, "abandoned a snapshot because its base was pruned or trimmed meanwhile");
+            tracing::info!(%round, "abandoned a snapshot because a newer one replaces it");
         }
         Ok(())
     }

@@ -10,6 +10,17 @@ use super::manifest::Manifest;
 use super::retention::Retention;
 use crate::protocol::rounds::Usage;
 
+/// Roughly what the log stores for a command besides its payload.
+const ENTRY_OVERHEAD_BYTES: u64 = 512;
+
+/// How long pacing postpones a snapshot that only the number of commands makes due.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Postponement {
+    pub(super) until_age: Duration,
+    /// The free space on the sidecar's volume, which the longer log must not use up.
+    pub(super) free_bytes: u64,
+}
+
 /// The snapshot settings of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -91,16 +102,30 @@ impl Settings {
         self.configured.keep.min(2) as usize
     }
 
+    /// The least time between snapshots, given the one on which the class has agreed. Explicit settings come first.
+    pub(super) fn spacing_ms(&self, agreed_ms: u64) -> Option<u64> {
+        self.configured.has_default_count().then_some(agreed_ms.min(self.configured.every_ms))
+    }
+
     /// Whether a snapshot is due, `age` after the last one.
     ///
     /// A stored log reaches back to the oldest kept snapshot. Large commands therefore make a snapshot due early,
     /// so that the log stays within about a quarter of the volume.
-    pub(super) fn is_due(&self, unsaved: Usage, age: Duration, volume_bytes: u64) -> bool {
+    pub(super) fn is_due(
+        &self,
+        unsaved: Usage,
+        age: Duration,
+        volume_bytes: u64,
+        postponement: Postponement,
+    ) -> bool {
         let Snapshots { every_commands, every_ms, keep, .. } = self.configured;
-        let fills_volume = self.stores_log && unsaved.bytes >= volume_bytes / (4 * (u64::from(keep) + 1));
+        let fills = |bytes: u64, space: u64| self.stores_log && bytes >= space / (4 * (u64::from(keep) + 1));
+        let fills_volume = fills(unsaved.bytes, volume_bytes);
+        let log_bytes = unsaved.commands.saturating_mul(ENTRY_OVERHEAD_BYTES).saturating_add(unsaved.bytes);
+        let is_postponed = age < postponement.until_age && !fills(log_bytes, postponement.free_bytes);
         let replays_slowly = self.max_replay.is_some_and(|limit| unsaved.delivery_time >= limit);
         unsaved.commands > 0
-            && (unsaved.commands >= every_commands
+            && (unsaved.commands >= every_commands && !is_postponed
                 || age >= Duration::from_millis(every_ms)
                 || fills_volume
                 || replays_slowly)
@@ -119,13 +144,47 @@ mod tests {
         };
         let due = |stores_log, commands, mebibytes: u64, minutes: u64| {
             let unsaved = Usage { commands, bytes: mebibytes << 20, delivery_time: Duration::MAX };
-            settings(stores_log).is_due(unsaved, Duration::from_secs(60 * minutes), 1 << 30)
+            settings(stores_log).is_due(
+                unsaved,
+                Duration::from_secs(60 * minutes),
+                1 << 30,
+                Postponement::default(),
+            )
         };
         assert!(!due(true, 9_999, 63, 59) && !due(true, 0, 0, 600) && !due(false, 1, 64, 0));
         assert!(due(true, 10_000, 0, 0) && due(true, 1, 0, 60) && due(true, 1, 64, 0));
 
         let limited = Settings { max_replay: Some(Duration::from_secs(2)), ..settings(false) };
         let unsaved = |ms| Usage { commands: 1, bytes: 0, delivery_time: Duration::from_millis(ms) };
-        assert_eq!([1999, 2000].map(|ms| limited.is_due(unsaved(ms), Duration::ZERO, 0)), [false, true]);
+        assert_eq!(
+            [1999, 2000].map(|ms| limited.is_due(unsaved(ms), Duration::ZERO, 0, Postponement::default())),
+            [false, true]
+        );
+    }
+
+    #[test]
+    fn pacing_postpones_only_the_default_count_and_only_while_the_log_has_room() {
+        let engine = EngineName { namespace: "n".into(), name: "e".into() };
+        let default = Settings { stores_log: true, ..Settings::new(engine) };
+        let due = |settings: &Settings, seconds, free_bytes| {
+            let unsaved = Usage { commands: 30_000, bytes: 0, delivery_time: Duration::from_secs(9) };
+            let until_age = Duration::from_millis(settings.spacing_ms(60_000).unwrap_or(0));
+            settings.is_due(
+                unsaved,
+                Duration::from_secs(seconds),
+                1 << 30,
+                Postponement { until_age, free_bytes },
+            )
+        };
+        assert_eq!([59, 60].map(|seconds| due(&default, seconds, 900 << 20)), [false, true]);
+        assert!(due(&default, 10, 200 << 20), "the disk is filling");
+        let configured = |configured| Settings { configured, ..default.clone() };
+        for explicit in [
+            Settings { max_replay: Some(Duration::from_secs(9)), ..default.clone() },
+            configured(Snapshots { every_ms: 10_000, ..Snapshots::default() }),
+            configured(Snapshots { every_commands: 20_000, ..Snapshots::default() }),
+        ] {
+            assert!(due(&explicit, 10, 900 << 20), "{explicit:?}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::Poll;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -41,6 +41,18 @@ pub(crate) fn random_id() -> Uuid {
     let next = xxh3_128(&last.to_le_bytes());
     SIMULATED.set(Some((start, next)));
     Uuid::from_u128(next)
+}
+
+/// How long the next background job takes, if this is a simulation. A few outlast the timeout of a vote.
+pub(super) fn simulated_job_duration() -> Option<Duration> {
+    SIMULATED.get()?;
+    let (kind, length) = random_id().as_u64_pair();
+    let limit_ms = match kind % 32 {
+        0 => 25_000,
+        1..16 => 4000,
+        _ => 30,
+    };
+    Some(Duration::from_millis(length % limit_ms))
 }
 
 /// Runs blocking `work` on the blocking pool.

@@ -10,7 +10,7 @@ use tracing::{Instrument, Span};
 
 use crate::log::StoredEntry;
 use crate::replica::capture::Round;
-use crate::replica::checks::worker::Occasion;
+use crate::replica::checks::check::Occasion;
 use crate::replica::context::Context;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::Decided;
@@ -70,6 +70,8 @@ impl<'a> Driver<'a> {
     ///
     /// Commands with keys may still be running afterward. See [`Self::deliver_during`] and [`Self::drain`].
     async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
+        // These entries may have this agent's own late vote, which it must not pass without knowing its result.
+        self.pipeline.checks.settle()?;
         self.context.admission.observe(&entries);
         self.pipeline.save_revisions(&*self.context.admission)?;
         let mut entries = entries.into_iter().peekable();
@@ -152,7 +154,7 @@ impl<'a> Driver<'a> {
         let is_in_doubt = state.in_doubt();
         // There are no checks during a replay. With keys, each would need a quiet point.
         let state_check_interval_ms =
-            if !has_keys && state.reached() { checks.state.interval_under_load_ms() } else { None };
+            if !has_keys && state.reached() { checks.interval_under_load_ms() } else { None };
         let mut order = state.read_gate.order.lock();
         step(
             &mut self.core,
@@ -173,7 +175,10 @@ impl<'a> Driver<'a> {
 
     async fn perform(&mut self, effect: Effect) -> Result<(), Halt> {
         match effect {
-            Effect::CheckState => Box::pin(self.check_state(Occasion::Interval)).await,
+            Effect::CheckState => {
+                let occasion = if self.core.follows_abort() { Occasion::Abort } else { Occasion::Interval };
+                Box::pin(self.check_state(occasion)).await?;
+            }
             Effect::Deliver(commands) => Box::pin(self.deliver(&commands)).await?,
             Effect::Start(commands) => self.start(commands)?,
             Effect::RecordEarly(results) => self.record_early(results)?,
@@ -186,7 +191,7 @@ impl<'a> Driver<'a> {
             }
             Effect::Record => self.record()?,
             Effect::Emit(entries) => self.emit(entries)?,
-            Effect::Capture => Box::pin(self.take_part_in_round()).await,
+            Effect::Capture => Box::pin(self.take_part_in_round()).await?,
             Effect::Halt(stop) => return Err(self.halt_for(stop)),
         }
         Ok(())
@@ -204,11 +209,12 @@ impl<'a> Driver<'a> {
     }
 
     /// Does what the snapshot round at the replica's position requires, if anything.
-    async fn take_part_in_round(&mut self) {
-        let Some(task) = self.pipeline.observers.take_snapshot_task() else { return };
+    async fn take_part_in_round(&mut self) -> Result<(), Halt> {
+        let Some(task) = self.pipeline.observers.take_snapshot_task() else { return Ok(()) };
         if let Some(round) = Round::at_checkpoint(self.context, self.pipeline) {
-            round.take_part(task, self.stop).await;
+            round.take_part(task, self.stop).await?;
         }
+        Ok(())
     }
 
     async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {

@@ -133,5 +133,6 @@ fn empty_at(last: LastEntry, state: &LogState) -> Values {
         schedules: (*state.schedules).clone(),
         subscriptions: state.subscriptions.clone(),
         state_hash: None,
+        pacing: Default::default(),
     }
 }

@@ -1,50 +1,162 @@
 //! Hashes the files in the application's volume, for `app.volumeCheck`.
+//!
+//! Commands wait only while the kept copy is updated. Without room for that, they wait until the volume itself is hashed.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::check::{Hashing, Occasion};
 use crate::snapshot::Snapshots;
-use crate::snapshot::error::blocking;
-use crate::snapshot::files::ignored::Ignored;
-use crate::snapshot::files::{self, FileState, stamp};
+use crate::snapshot::error::{Error, blocking};
+use crate::snapshot::files::{self, FileState, Memo, Scope, memo, stamp};
+use crate::snapshot::kept::Frozen;
 
 #[derive(Debug)]
 pub(crate) struct FileChecker {
     root: PathBuf,
     snapshots: Snapshots,
     under_load: watch::Receiver<bool>,
-    /// The last result, and the fingerprint of the files that had it.
-    last: Option<(u64, FileState)>,
+    scope: Scope,
+    /// The fingerprint of the files' stamps at the last check, and its result once that is known.
+    last: Option<(u64, Arc<OnceLock<FileState>>)>,
+    /// Locked throughout a hash, and so never on the replica's thread.
+    memo: Arc<Mutex<Memo>>,
+    /// The volume has not been checked since it was restored.
+    is_restored: bool,
 }
 
 impl FileChecker {
     pub(crate) fn new(root: PathBuf, snapshots: Snapshots, under_load: watch::Receiver<bool>) -> Self {
-        Self { root, snapshots, under_load, last: None }
+        Self {
+            root,
+            snapshots,
+            under_load,
+            scope: Scope::default(),
+            last: None,
+            memo: Arc::default(),
+            is_restored: false,
+        }
     }
 
     pub(super) fn runs_under_load(&self) -> bool {
         *self.under_load.borrow()
     }
 
-    /// Makes the next check read the files. A write through a memory map may not change their fingerprint.
-    pub(crate) fn forget(&mut self) {
+    /// Whether a check would have to wait for the kept copy.
+    pub(super) fn is_busy(&self) -> bool {
+        self.snapshots.kept().is_ok_and(|kept| kept.is_busy())
+    }
+
+    /// Starts to fill the kept copy, so that the first pause need not.
+    pub(super) fn warm(&self) {
+        if let Ok(kept) = self.snapshots.kept() {
+            drop(kept.warm(&self.root, &self.scope.excluded));
+        }
+    }
+
+    pub(super) fn set_scope(&mut self, scope: Scope) {
+        self.scope = scope;
+        self.memo = Arc::default();
+        self.forget();
+    }
+
+    /// Makes the next check read the files. A write through a memory map may not change their stamps.
+    pub(super) fn forget(&mut self) {
         self.last = None;
     }
 
-    pub(crate) async fn hash(&mut self, pointers: &[String]) -> Result<FileState, String> {
+    /// Notes that the volume holds exactly the files that had `hash`.
+    pub(super) async fn restored(&mut self, hash: String) -> Result<(), Error> {
         let root = self.root.clone();
-        let ignored = Ignored::new(pointers);
-        let last = self.last.take();
-        let area = self.snapshots.staging().map_err(|error| error.to_string())?.clone();
-        let hashing = blocking(move || {
-            let fingerprint = stamp::fingerprint(&root, &ignored)?;
-            match last {
-                Some(last) if last.0 == fingerprint => Ok(last),
-                _ => Ok((fingerprint, files::hash(&root, &ignored, &area.create()?)?)),
-            }
-        });
-        let (_, state) = self.last.insert(hashing.await.map_err(|error| error.to_string())?);
-        Ok(state.clone())
+        let scope = self.scope.clone();
+        let memo = blocking(move || Ok(Memo::of_restored(&root, &scope, hash)?)).await?;
+        self.memo = Arc::new(Mutex::new(memo));
+        self.is_restored = true;
+        Ok(())
     }
+
+    /// Does the part of a check for which commands must wait. `frozen` is a snapshot's copy at the same position.
+    pub(super) async fn read(
+        &mut self,
+        occasion: Occasion,
+        frozen: Option<Frozen>,
+    ) -> Result<Hashing, Error> {
+        let root = self.root.clone();
+        let scope = self.scope.clone();
+        let stamps =
+            blocking(move || Ok(stamp::fingerprint(&root, &scope.ignored, &scope.excluded)?)).await?;
+        if let Some((before, result)) = &self.last
+            && *before == stamps
+            && !occasion.is_for_snapshot()
+            && let Some(state) = result.get()
+        {
+            return Ok(known(state.clone()));
+        }
+        let result = Arc::new(OnceLock::new());
+        // A snapshot's copy is older than the stamps, so it may lack a write that they include.
+        self.last = frozen.is_none().then(|| (stamps, result.clone()));
+        let hashing = match frozen {
+            Some(frozen) => self.hash_later(frozen)?,
+            None => self.read_volume(occasion).await?,
+        };
+        Ok(Box::new(move || hashing().map(|state| result.get_or_init(|| state).clone())))
+    }
+
+    async fn read_volume(&mut self, occasion: Occasion) -> Result<Hashing, Error> {
+        if std::mem::take(&mut self.is_restored)
+            && let Some(state) = self.recall().await
+        {
+            return Ok(known(state));
+        }
+        if let Some(frozen) = self.freeze(occasion).await {
+            return self.hash_later(frozen);
+        }
+        let root = self.root.clone();
+        let scope = self.scope.clone();
+        let area = self.snapshots.staging()?.clone();
+        blocking(move || Ok(files::hash(&root, &scope, &area.create()?)?)).await.map(known)
+    }
+
+    async fn recall(&self) -> Option<FileState> {
+        let root = self.root.clone();
+        let scope = self.scope.clone();
+        let memo = self.memo.clone();
+        blocking(move || Ok(memo.lock().recall(&root, &scope)?)).await.ok()?
+    }
+
+    async fn freeze(&self, occasion: Occasion) -> Option<Frozen> {
+        if self.is_busy() && !occasion.is_for_snapshot() {
+            return None;
+        }
+        let ignored = self.scope.ignored.clone();
+        let kept = self.snapshots.kept().ok()?;
+        let frozen =
+            kept.capture(&self.root, &self.scope.excluded, move |path| memo::is_unread(path, &ignored));
+        // The file that keeps changing may belong to a store that is not compared.
+        frozen
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "cannot copy the volume for a check"))
+            .ok()?
+    }
+
+    fn hash_later(&self, frozen: Frozen) -> Result<Hashing, Error> {
+        let scope = self.scope.clone();
+        let memo = self.memo.clone();
+        let staging = self.snapshots.staging()?.create()?;
+        Ok(Box::new(move || {
+            let hashed = memo.lock().hash_copy(frozen.root(), &frozen.fingerprints(), &scope, &staging);
+            hashed.map_err(|error| {
+                // The fault may be the copy's.
+                frozen.discard();
+                error.to_string()
+            })
+        }))
+    }
+}
+
+fn known(state: FileState) -> Hashing {
+    Box::new(move || Ok(state))
 }

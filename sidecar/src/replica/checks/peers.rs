@@ -58,8 +58,8 @@ pub(crate) struct PeerCheck {
 struct Instance {
     timeline: Timeline,
     peers: Peers,
-    /// Each agent's last vote with a state. This agent may check that state later.
-    state_votes: BTreeMap<String, (Position, Vote)>,
+    /// The votes with a state that this agent may yet hash, by the start of their span and by agent.
+    state_votes: BTreeMap<(Position, String), Vote>,
     /// The digest with which the sidecar restarted. It cannot compare votes on earlier positions.
     resumed_digest: Option<u32>,
     /// The dispute in the journal, and since when this process has known of one.
@@ -109,11 +109,12 @@ impl Instance {
     }
 
     fn keep_state_vote(&mut self, agent: &str, position: Position, vote: Vote) {
-        if self.state_votes.len() >= MAX_PEERS {
-            let oldest = self.state_votes.values().map(|(position, _)| *position).min();
-            self.state_votes.retain(|_, (position, _)| Some(*position) > oldest);
+        let Some(span) = self.timeline.span_of(position) else { return };
+        self.state_votes.insert((span.start, agent.to_owned()), vote);
+        self.state_votes.retain(|(start, _), _| self.timeline.may_get_state(*start));
+        if self.state_votes.len() > 2 * MAX_PEERS {
+            self.state_votes.pop_last();
         }
-        self.state_votes.insert(agent.to_owned(), (position, vote));
     }
 
     /// Whether to ask the other agents for their votes now.
@@ -189,8 +190,7 @@ impl Observer for PeerCheck {
                 self.counts_replayed_votes = self.instance.dispute.is_some();
                 self.start_over();
             }
-            // Votes on the snapshot's own position may be from another revision, or from agents that a resync replaced.
-            Reset::Restored(_) => self.instance.timeline = Timeline::default(),
+            Reset::Restored(_) => self.ignore_earlier_votes(),
             Reset::Resumed(current) => {
                 let Some(position) = current.checkpoint.position() else { return };
                 let digest = current.checkpoint.chain.prefix();
@@ -230,6 +230,17 @@ impl PeerCheck {
         self.publish(dispute);
     }
 
+    /// Compares only votes on later entries. Those on a snapshot's own position may be from another revision, or from agents
+    /// that a resync replaced.
+    pub(crate) fn ignore_earlier_votes(&mut self) {
+        self.instance.timeline = Timeline::default();
+    }
+
+    /// Notes that the state after the last entry is being hashed.
+    pub(crate) fn begin_check(&mut self) {
+        self.instance.timeline.begin_check();
+    }
+
     /// Takes the result of a state check, and tells the other agents if it is new.
     pub(crate) fn state_checked(&mut self, found: &StateHash, has_changed: bool) -> Result<(), Error> {
         let instance = &mut self.instance;
@@ -243,9 +254,9 @@ impl PeerCheck {
         } else {
             self.history.announce(found.position, instance.timeline.vote(span), false);
         }
-        for (agent, (position, vote)) in instance.state_votes.clone() {
-            if position >= span.start {
-                instance.compare(&agent, position, &vote, true);
+        for ((start, agent), vote) in instance.state_votes.clone() {
+            if start == span.start {
+                instance.compare(&agent, start, &vote, true);
             }
         }
         self.save()

@@ -3,6 +3,9 @@
 //! Agents must check at the same positions, without a log entry that tells them to. Under load, they check wherever log time
 //! crosses a multiple of the interval. Idle agents are all at the log's end, and check once per interval. Reading a
 //! volume can take seconds, so under load that is left to the snapshots.
+//!
+//! From protocol level 21, commands resume once the state is copied, and a background job hashes the copy. There is at most
+//! one such job. Its result counts only for the instance, the position and the settings at which the copy was made.
 
 use std::time::Duration;
 
@@ -11,14 +14,16 @@ use decree_wire::file_state;
 use decree_wire::heartbeat::reason;
 use decree_wire::hook::GENERATOR_5;
 use decree_wire::position::Position;
+use decree_wire::settings::PACING_LEVEL;
 use tokio::time::Instant;
 
+use super::check::{Check, Checked, Occasion};
+use super::file_checker::FileChecker;
 use super::server_header;
 use super::state_checker::{Ignored, StateChecker};
-use super::worker::Occasion;
-use crate::app::http::state::is_missing_route;
 use crate::app::instance::InstanceId;
 use crate::protocol::note::{Content, Note};
+use crate::protocol::pacing::{Activity, Cost};
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::diagnosis;
@@ -26,6 +31,10 @@ use crate::replica::journal::Error;
 use crate::replica::ports::observer::{Observer, Reset};
 use crate::replica::status::Findings;
 use crate::replica::status::publisher::Writer;
+use crate::snapshot::files::Scope;
+use crate::snapshot::kept::Frozen;
+use crate::snapshot::staging::StagingArea;
+use crate::util::background::{Finished, Job};
 
 /// After reading a volume, an idle agent pauses this many times as long, so that few commands wait for a check.
 const FILE_PAUSE_FACTOR: u32 = 100;
@@ -36,8 +45,8 @@ pub(crate) struct StateChecks {
     findings: Writer<Findings>,
     checker: Option<StateChecker>,
     last_check: Option<Instant>,
-    /// How long that check took to read the volume.
-    read_time: Duration,
+    /// The cost of that check.
+    cost: Cost,
     /// The replica's position at the previous poll.
     polled_at: Option<Position>,
     /// The last result, until a delivery may have changed the state.
@@ -45,12 +54,49 @@ pub(crate) struct StateChecks {
     /// The path of the last successful check.
     served_path: Option<String>,
     ignored: Ignored,
+    /// The paths that snapshots of a volume lack.
+    excluded: Vec<String>,
+    /// The log's level. Older sidecars drop a hash that arrives late.
+    level: u32,
+    /// The check whose result is outstanding, unless that no longer counts.
+    open: Option<OpenCheck>,
+    late: Option<LateCheck>,
+}
+
+#[derive(Debug)]
+struct OpenCheck {
+    instance: InstanceId,
+    /// Where to publish the result.
+    position: Position,
+    /// The instance has received no command since its state was copied.
+    is_current: bool,
+}
+
+/// The background work of a check or a round.
+#[derive(Debug)]
+pub(super) struct LateCheck {
+    pub(super) job: Job<Option<Checked>>,
+    pub(super) pause: Duration,
+    /// Set if the cost counts toward the class's pacing.
+    pub(super) activity: Option<Activity>,
+}
+
+/// What a [`LateCheck`] has found and cost.
+pub(super) struct LateResult {
+    pub(super) checked: Option<Checked>,
+    pub(super) cost: Cost,
+    pub(super) activity: Option<Activity>,
 }
 
 impl Observer for StateChecks {
     fn delivering(&mut self) {
         self.expected = None;
-        self.forget_files();
+        if let Some(open) = &mut self.open {
+            open.is_current = false;
+        }
+        if let Some(files) = self.files() {
+            files.forget();
+        }
     }
 
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
@@ -59,11 +105,8 @@ impl Observer for StateChecks {
             self.forget_results();
         }
         // Idle agents check one after another, and each then appends a note. The operator compares only equal positions.
-        if self.expected.is_some()
-            && matches!(applied.note, Some(Note { content: Content::Comparison(_), .. }))
-            && let Some(published) = &mut self.findings.lock().state_hash
-        {
-            published.position = applied.entry.position();
+        if matches!(applied.note, Some(Note { content: Content::Comparison(_) | Content::Pacing(_), .. })) {
+            self.move_result_to(applied.entry.position());
         }
         // No state check would notice a worker's restart.
         if let Some(server) =
@@ -83,6 +126,8 @@ impl Observer for StateChecks {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
+        self.open = None;
+        self.late = None;
         match reset.current() {
             Some(current) => self.adopt(&current.settings),
             None => self.withdraw(),
@@ -100,11 +145,15 @@ impl StateChecks {
             findings,
             checker,
             last_check: None,
-            read_time: Duration::ZERO,
+            cost: Cost::default(),
             polled_at: None,
             expected: None,
             served_path: None,
             ignored: Ignored::default(),
+            excluded: Vec::new(),
+            level: 0,
+            open: None,
+            late: None,
         }
     }
 
@@ -112,10 +161,18 @@ impl StateChecks {
     fn adopt(&mut self, settings: &ActiveSettings) {
         let field_order = settings.class.extensions.ignore_field_order;
         let pointers = &settings.class.extensions.state_ignore;
-        if (self.ignored.field_order, &self.ignored.pointers) != (field_order, pointers) {
+        let excluded = &settings.class.extensions.snapshot_exclude;
+        self.level = settings.log.level();
+        if (self.ignored.field_order, &self.ignored.pointers, &self.excluded)
+            != (field_order, pointers, excluded)
+        {
             self.ignored = Ignored { field_order, pointers: pointers.clone() };
+            self.excluded.clone_from(excluded);
             self.expected = None;
-            self.forget_files();
+            self.open = None;
+            if let Some(files) = self.files() {
+                files.set_scope(Scope::new(pointers, excluded));
+            }
             // What has changed may be left out now.
             if self.compares_files() {
                 self.withdraw();
@@ -123,9 +180,52 @@ impl StateChecks {
         }
     }
 
-    fn forget_files(&mut self) {
-        if let Some(files) = self.checker.as_mut().and_then(|checker| checker.files.as_mut()) {
-            files.forget();
+    /// Publishes the last result at `position`, unless a command lies between.
+    fn move_result_to(&mut self, position: Position) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.is_current) {
+            open.position = position;
+        }
+        if self.expected.is_some()
+            && let Some(published) = &mut self.findings.lock().state_hash
+        {
+            published.position = position;
+        }
+    }
+
+    fn files(&mut self) -> Option<&mut FileChecker> {
+        self.checker.as_mut()?.files.as_mut()
+    }
+
+    /// Whether commands resume before the result is known.
+    pub(crate) fn finishes_late(&self, occasion: Occasion) -> bool {
+        self.is_paced() && occasion.may_finish_late()
+    }
+
+    pub(super) fn is_paced(&self) -> bool {
+        self.level >= PACING_LEVEL
+    }
+
+    /// Whether a check would have to wait for earlier work.
+    pub(super) fn is_busy(&mut self) -> bool {
+        self.late.is_some() || self.compares_files() && self.files().is_some_and(|files| files.is_busy())
+    }
+
+    /// Prepares the copy of the volume, if there is one.
+    pub(crate) fn warm(&mut self) {
+        if let Some(files) = self.files() {
+            files.warm();
+        }
+    }
+
+    /// Notes that the volume was restored from a snapshot with this `state`, and that the application has not started.
+    /// For as long as no byte changes, checks then read no rows.
+    pub(crate) async fn restored(&mut self, state: &StateHash) {
+        if state.path == file_state::VOLUME
+            && self.compares_files()
+            && let Some(files) = self.files()
+            && let Err(error) = files.restored(state.hash.clone()).await
+        {
+            tracing::info!(%error, "cannot read the restored volume; its check will hash every row");
         }
     }
 
@@ -133,8 +233,8 @@ impl StateChecks {
         self.checker.as_ref().is_some_and(StateChecker::compares_files)
     }
 
-    /// The interval between the checks that interrupt commands, if there are any.
-    pub(crate) fn interval_under_load_ms(&self) -> Option<u64> {
+    /// The configured interval between the checks that interrupt commands, if there are any.
+    pub(super) fn interval_under_load_ms(&self) -> Option<u64> {
         self.checker.as_ref().filter(|checker| checker.runs_under_load())?.interval_ms()
     }
 
@@ -166,83 +266,119 @@ impl StateChecks {
             return false;
         };
         self.findings.update(|findings| findings.clear_warning(reason::PRE_FORK_SERVER));
-        let factor =
-            if self.interval_under_load_ms().is_some() { CONTINUOUS_PAUSE_FACTOR } else { FILE_PAUSE_FACTOR };
-        is_idle && self.last_check.is_none_or(|time| time.elapsed() >= interval.max(self.read_time * factor))
+        is_idle && self.last_check.is_none_or(|time| time.elapsed() >= interval.max(self.idle_pause()))
     }
 
-    /// Requests and hashes the state, which is that after `position`.
-    pub(crate) async fn hash(
-        &mut self,
-        position: Position,
-        path: String,
-        occasion: Occasion,
-    ) -> Result<StateHash, String> {
-        if occasion == Occasion::Snapshot {
-            self.forget_files();
+    /// The least time from the last check to an idle one. Idle agents are at the same position, so they need not agree.
+    fn idle_pause(&self) -> Duration {
+        let read_time = if self.compares_files() { self.cost.pause + self.cost.work } else { Duration::ZERO };
+        match self.interval_under_load_ms() {
+            None => read_time * FILE_PAUSE_FACTOR,
+            Some(_) if self.is_paced() => self.cost.interval(),
+            Some(_) => read_time * CONTINUOUS_PAUSE_FACTOR,
         }
-        let checker = self.checker.as_mut().ok_or("there is no state check")?;
-        self.read_time = Duration::ZERO;
-        let hash = match &mut checker.files {
-            Some(files) if path == file_state::VOLUME => {
-                let started = Instant::now();
-                let found = files.hash(&self.ignored.pointers).await;
-                self.read_time = started.elapsed();
-                tracing::debug!(%position, took = ?self.read_time, "hashed the volume's files");
-                found.map(|found| {
-                    self.findings.lock().set_uncompared(found.uncompared);
-                    found.hash
-                })
-            }
-            _ => checker.hash(&path, &self.ignored).await,
-        };
-        self.last_check = Some(Instant::now());
-        Ok(StateHash { position, path, hash: hash? })
     }
 
-    /// Whether `instance` had another state at its previous check, and has received no command since.
-    pub(crate) fn has_changed(&self, instance: &InstanceId, found: &StateHash) -> bool {
-        self.expected.as_ref().is_some_and(|(same, before)| {
-            same == instance && before.path == found.path && before.hash != found.hash
+    /// Copies the state of `instance`, which is that after `position`, unless a snapshot has `frozen` it already. A
+    /// response is spooled in `area`. Returns `None` without a state check.
+    pub(super) async fn read(
+        &mut self,
+        instance: InstanceId,
+        position: Position,
+        occasion: Occasion,
+        frozen: Option<Frozen>,
+        area: Option<StagingArea>,
+    ) -> Option<Check> {
+        let checker = self.checker.as_mut()?;
+        let path = checker.path()?;
+        let started = Instant::now();
+        let hashing = match &mut checker.files {
+            Some(files) if path == file_state::VOLUME => {
+                files.read(occasion, frozen).await.map_err(|error| error.to_string())
+            }
+            _ => checker.request(&path, &self.ignored, area).await,
+        };
+        self.cost = Cost { pause: started.elapsed(), work: Duration::ZERO };
+        self.postpone();
+        let before = self.expected.as_ref().filter(|(same, before)| *same == instance && before.path == path);
+        let expected = before.map(|(_, before)| before.hash.clone());
+        self.open = Some(OpenCheck { instance, position, is_current: true });
+        Some(Check { position, had_route: self.served_path.as_ref() == Some(&path), path, hashing, expected })
+    }
+
+    /// How long commands waited for [`Self::read`].
+    pub(super) fn pause(&self) -> Duration {
+        self.cost.pause
+    }
+
+    /// Makes the result of the last [`Self::read`] not count.
+    pub(super) fn abandon(&mut self) {
+        self.open = None;
+    }
+
+    pub(super) fn set_late(&mut self, late: LateCheck) {
+        self.late = Some(late);
+    }
+
+    pub(super) fn job(&mut self) -> Option<&mut Job<Option<Checked>>> {
+        self.late.as_mut().map(|late| &mut late.job)
+    }
+
+    /// Removes the background job, if it has ended.
+    pub(super) fn take_late(&mut self) -> Option<LateResult> {
+        let finished = self.job()?.take()?;
+        let LateCheck { pause, activity, .. } = self.late.take()?;
+        Some(match finished {
+            Ok(Finished { output, cpu_time }) => {
+                LateResult { checked: output, cost: Cost { pause, work: cpu_time }, activity }
+            }
+            Err(error) => {
+                let checked = self.path().map(|path| Checked::failed(path, error.to_string()));
+                LateResult { checked, cost: Cost::default(), activity: None }
+            }
         })
     }
 
-    /// Whether a check's `error` means that the application has no such route. A 404 after an earlier success does not,
-    /// because the application may have lost its state.
-    pub(crate) fn lacks_route(&self, error: &str) -> bool {
-        is_missing_route(error) && self.served_path != self.path()
-    }
-
-    /// Publishes what [`Self::hash`] got from `instance`.
-    pub(crate) fn report(
-        &mut self,
-        instance: InstanceId,
-        found: Result<StateHash, String>,
-    ) -> Result<StateHash, String> {
-        let found = found.inspect_err(|why| {
-            self.findings.update(|findings| findings.warn(diagnosis::state_check_failed(why)))
-        })?;
-        let has_changed = self.has_changed(&instance, &found);
+    /// Publishes the result of the last [`Self::read`], whose hash took `work`. Returns the state, if it counts.
+    pub(super) fn report<'a>(&mut self, checked: &'a Checked, work: Duration) -> Option<&'a StateHash> {
+        let OpenCheck { instance, position, is_current } = self.open.take()?;
+        self.cost.work = work;
+        tracing::debug!(%position, pause = ?self.cost.pause, ?work, "checked the state");
+        let found = match &checked.found {
+            Ok(found) => found,
+            Err(why) => {
+                // A timeout says nothing about the state's size, and the warning should clear soon.
+                if checked.path != file_state::VOLUME {
+                    self.cost = Cost::default();
+                }
+                self.findings.update(|findings| findings.warn(diagnosis::state_check_failed(why)));
+                return None;
+            }
+        };
         self.served_path = Some(found.path.clone());
         self.findings.update(|findings| {
             findings.clear_warning(reason::STATE_CHECK_FAILED);
-            match &self.expected {
-                Some((_, before)) if has_changed && found.path == file_state::VOLUME => {
-                    findings.warn(diagnosis::files_changed(&before.hash, &found));
+            findings.set_uncompared(checked.uncompared.clone());
+            match &checked.changed_from {
+                Some(before) if found.path == file_state::VOLUME => {
+                    findings.warn(diagnosis::files_changed(before, found))
                 }
-                _ if has_changed => findings.warn(diagnosis::state_changed(&found.path, found.position)),
-                _ => {}
+                Some(_) => findings.warn(diagnosis::state_changed(&found.path, found.position)),
+                None => {}
             }
-            findings.state_hash = Some(found.clone());
+            // Under load, only the check's own position is the same for all agents.
+            let position = if is_current { position } else { found.position };
+            findings.state_hash = Some(StateHash { position, ..found.clone() });
         });
-        self.expected = Some((instance, found.clone()));
-        Ok(found)
+        self.expected = is_current.then(|| (instance, found.clone()));
+        Some(found)
     }
 
     /// Makes the next check the first, so that it is compared with no earlier one.
     pub(crate) fn forget_results(&mut self) {
         self.withdraw();
         self.expected = None;
+        self.open = None;
     }
 
     /// Withdraws the state of an earlier instance, digest generation or configuration.

@@ -6,12 +6,16 @@ use std::sync::Arc;
 use decree_wire::document::StateCheck;
 use decree_wire::file_state::VOLUME;
 use decree_wire::{digest_ignore, json_order};
-use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::check::Hashing;
 use super::file_checker::FileChecker;
 use crate::replica::ports::state_endpoints::StateEndpoints;
+use crate::snapshot::files::FileState;
+use crate::snapshot::spool::Spool;
+use crate::snapshot::staging::StagingArea;
+use crate::util::sha256::Sha256;
 
 /// A larger state is hashed as it arrives, so the order of its fields counts.
 const MAX_SORTED_BYTES: usize = 8 << 20;
@@ -56,32 +60,45 @@ impl StateChecker {
         self.config.borrow().as_ref().filter(|check| check.path != VOLUME || self.files.is_some()).map(read)
     }
 
-    pub(crate) async fn hash(&self, path: &str, ignored: &Ignored) -> Result<String, String> {
+    /// Requests the state. It is spooled in `area` if there is one, and otherwise hashed as it arrives.
+    pub(super) async fn request(
+        &self,
+        path: &str,
+        ignored: &Ignored,
+        area: Option<StagingArea>,
+    ) -> Result<Hashing, String> {
         let limit = self.app.timeout();
-        let mut hash = StateHasher::new(ignored);
-        let request = self.app.open_transfer().await?.save(path, &mut hash);
+        let mut spool = Spool::new(StateHasher::new(ignored), area);
+        let request = self.app.open_transfer().await?.save(path, &mut spool);
         timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
-        hash.finish()
+        Ok(Box::new(move || {
+            let hasher = spool.finish().map_err(|error| format!("cannot read the spooled state: {error}"))?;
+            Ok(FileState { hash: hasher.finish()?, uncompared: Vec::new() })
+        }))
     }
 }
 
 /// What a state's hash does not cover.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ignored {
     pub(crate) field_order: bool,
     pub(crate) pointers: Vec<String>,
 }
 
-struct StateHasher<'a> {
+struct StateHasher {
     hash: Sha256,
-    ignored: &'a Ignored,
+    ignored: Ignored,
     /// The state so far, while it is to be rewritten.
     buffer: Option<Vec<u8>>,
 }
 
-impl<'a> StateHasher<'a> {
-    fn new(ignored: &'a Ignored) -> Self {
-        Self { hash: Sha256::new(), ignored, buffer: (*ignored != Ignored::default()).then(Vec::new) }
+impl StateHasher {
+    fn new(ignored: &Ignored) -> Self {
+        Self {
+            hash: Sha256::new(),
+            ignored: ignored.clone(),
+            buffer: (*ignored != Ignored::default()).then(Vec::new),
+        }
     }
 
     fn finish(mut self) -> Result<String, String> {
@@ -95,14 +112,14 @@ impl<'a> StateHasher<'a> {
                 "the state exceeds the {MAX_SORTED_BYTES} bytes that stateCheckIgnore allows"
             ));
         }
-        Ok(format!("{:x}", self.hash.finalize()))
+        Ok(hex::encode(self.hash.finish()))
     }
 }
 
-impl Write for StateHasher<'_> {
+impl Write for StateHasher {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         if let Some(start) = self.buffer.take_if(|buffer| buffer.len() + data.len() > MAX_SORTED_BYTES) {
-            self.hash.update(start);
+            self.hash.update(&start);
         }
         match &mut self.buffer {
             Some(buffer) => buffer.extend_from_slice(data),
@@ -118,6 +135,8 @@ impl Write for StateHasher<'_> {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest, Sha256};
+
     use super::*;
     use crate::replica::ports::state_endpoints::StateTransfer;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 
+use super::check::Occasion;
 use crate::app::http::hook::PROBE_TIMEOUT;
 use crate::replica::context::Context;
 use crate::replica::delivery::Dispatcher;
@@ -17,17 +18,6 @@ const DELAYS: ExponentialBuilder = ExponentialBuilder::new()
     .with_max_delay(MAX_DELAY)
     .without_max_times();
 
-/// Why the application's state is about to be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Occasion {
-    /// For a check that can be repeated later, and so waits for nothing.
-    Idle,
-    /// For a check before the next command, which would wait for the handlers too.
-    Interval,
-    /// For a snapshot or a handover, which trusts no earlier result.
-    Snapshot,
-}
-
 /// Returns once the handlers of all commands have ended. No command may be in flight.
 ///
 /// If several workers share a volume, this covers only the one that receives the probe.
@@ -37,7 +27,7 @@ pub(crate) async fn wait_for_handlers(
     occasion: Occasion,
 ) -> Result<(), String> {
     let Some(worker) = context.state.guarded_worker() else { return Ok(()) };
-    if occasion != Occasion::Snapshot && worker.handlers.lock().have_ended {
+    if !occasion.is_for_snapshot() && worker.handlers.lock().have_ended {
         return Ok(());
     }
     let limit = dispatcher.overdue_after();

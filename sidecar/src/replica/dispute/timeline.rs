@@ -1,6 +1,7 @@
 //! One instance's recent digests and state hashes, by position.
 //!
-//! Agents vote at different positions. Two votes can be compared if no command lies between them.
+//! Agents vote at different positions. Two votes can be compared if no command lies between them. A state hash can arrive
+//! any number of commands late, so the spans in which the state was checked outlive the others.
 
 use std::collections::VecDeque;
 
@@ -9,7 +10,7 @@ use decree_wire::position::Position;
 use crate::protocol::vote::Vote;
 
 const MAX_SPANS: usize = 8192;
-const MAX_STATES: usize = 8;
+const MAX_STATES: usize = 32;
 
 /// Consecutive entries after each of which the application has the same state.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +25,10 @@ pub(crate) struct Timeline {
     spans: VecDeque<Span>,
     /// The results of state checks with the starts of their spans, newest first.
     states: VecDeque<(Position, Vote)>,
+    /// Checked spans that have left `spans`, each with the start of its successor, newest first.
+    old_spans: VecDeque<(Span, Position)>,
+    /// The start of the span in which the last check began.
+    checking: Option<Position>,
 }
 
 impl Timeline {
@@ -31,15 +36,40 @@ impl Timeline {
     pub(crate) fn advance(&mut self, position: Position, digest: u32, may_change_state: bool) {
         if may_change_state || self.spans.back().is_none_or(|span| span.digest != digest) {
             if self.spans.len() == MAX_SPANS {
-                self.spans.pop_front();
+                self.evict();
             }
             self.spans.push_back(Span { start: position, digest });
         }
     }
 
+    fn evict(&mut self) {
+        if let Some(span) = self.spans.pop_front()
+            && let Some(next) = self.spans.front()
+            && (self.checking == Some(span.start)
+                || self.states.iter().any(|(start, _)| *start == span.start))
+        {
+            self.old_spans.truncate(MAX_STATES - 1);
+            self.old_spans.push_front((span, next.start));
+        }
+    }
+
+    /// Keeps the current span for the result of a check.
+    pub(crate) fn begin_check(&mut self) {
+        self.checking = self.spans.back().map(|span| span.start);
+    }
+
+    /// Whether a check can still give a result for the span that begins at `start`.
+    pub(crate) fn may_get_state(&self, start: Position) -> bool {
+        self.checking == Some(start) || self.spans.back().is_some_and(|span| span.start == start)
+    }
+
     pub(crate) fn span_of(&self, position: Position) -> Option<Span> {
         let later = self.spans.partition_point(|span| span.start <= position);
-        self.spans.get(later.checked_sub(1)?).copied()
+        let Some(index) = later.checked_sub(1) else {
+            let old = self.old_spans.iter().find(|(span, end)| (span.start..*end).contains(&position));
+            return old.map(|(span, _)| *span);
+        };
+        self.spans.get(index).copied()
     }
 
     /// This instance's vote, with the state if that was checked in `span`.

@@ -1,4 +1,4 @@
-//! Appends the history records and votes that are due.
+//! Appends the history records, votes and pacing reports that are due.
 
 use std::time::Duration;
 
@@ -33,11 +33,12 @@ impl HistoryWriter<'_> {
         let state = self.replica.state();
         let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
         loop {
-            while state.history.read().is_idle() && state.history.comparison.lock().is_none() {
+            while state.history.is_idle() {
                 state.history.changed.notified().await;
             }
             sleep(POLL_INTERVAL).await;
             self.append_comparison().await;
+            self.append_cost().await;
             // A replica that halted for its log may be connected to another one by now.
             let (is_following, is_behind) = self.replica.with_progress(|progress| {
                 let is_stuck = progress.poisoned.is_some() || progress.withheld.is_some();
@@ -70,6 +71,14 @@ impl HistoryWriter<'_> {
         let is_running = self.replica.with_progress(|progress| progress.state == State::Running);
         if !is_running || self.append(Content::Comparison(comparison.clone())).await {
             waiting.lock().take_if(|waiting| *waiting == comparison);
+        }
+    }
+
+    /// A report is not retried, because it could then count twice. The next check or snapshot gives another.
+    async fn append_cost(&self) {
+        let Some((_, report)) = self.replica.state().history.costs.lock().pop_first() else { return };
+        if self.replica.with_progress(|progress| progress.state == State::Running) {
+            self.append(Content::Pacing(report)).await;
         }
     }
 

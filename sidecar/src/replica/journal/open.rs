@@ -11,11 +11,12 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DISPUTE, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
-    REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS, SURVIVOR,
-    TOTALS, format, put,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DISPUTE, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, PACING,
+    REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS,
+    SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
+use crate::protocol::pacing::Pacing;
 use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::core::schedules::ActiveSchedules;
@@ -40,6 +41,7 @@ pub(crate) struct Recovered {
     pub(crate) mismatch: Option<DigestMismatch>,
     pub(crate) contradictions: Vec<Contradiction>,
     pub(crate) dispute: Option<Dispute>,
+    pub(crate) pacing: Pacing,
     /// A journal from another boot was discarded when this one was created.
     pub(crate) rebooted: bool,
     /// The instance that may hold the commands of that journal.
@@ -135,6 +137,7 @@ impl Journal {
             mismatch: journal.row(MISMATCH)?,
             contradictions: journal.row(CONTRADICTIONS)?.unwrap_or_default(),
             dispute: journal.row(DISPUTE)?.map(|StoredDispute::V1(dispute)| dispute),
+            pacing: journal.row(PACING)?.unwrap_or_default(),
             rebooted: journal.row(REBOOTED)?.unwrap_or_default(),
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),

@@ -8,9 +8,9 @@ use decree_wire::file_state::Part;
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
 
-use super::ignored::Ignored;
 use super::sqlite::{self, Database, Table};
 use crate::mask;
+use crate::snapshot::ignored::Ignored;
 use crate::snapshot::staging::StagingArea;
 use crate::snapshot::volume::folder::Folder;
 

@@ -1,31 +1,35 @@
 //! Reads the schema and the rows of a SQLite database.
 //!
-//! It opens a staged copy, because opening the live files would take locks and could change them. The application
+//! It opens a copy, because opening the live files would take locks and could change them. The application
 //! controls the content, so none of its views, triggers, virtual tables or expressions is evaluated.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use rusqlite::config::DbConfig;
+use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, MAIN_DB, OpenFlags, Row};
+use rusqlite::{Connection, ErrorCode, MAIN_DB, OpenFlags, Row, ffi};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::ignored::Ignored;
 use super::stamp::{Stamp, while_unchanged};
+use crate::snapshot::ignored::Ignored;
 use crate::snapshot::staging::Staging;
 use crate::snapshot::volume::folder::Folder;
+use crate::util::background;
 
 pub(super) const MAGIC: &[u8] = b"SQLite format 3\0";
 /// The name under which the schema is reported.
 pub(super) const SCHEMA: &str = "sqlite_schema";
 
 /// What SQLite adds to a database's name for the files that hold its data.
-const SUFFIXES: [&str; 3] = ["", "-wal", "-journal"];
+pub(super) const SUFFIXES: [&str; 3] = ["", "-wal", "-journal"];
 /// A larger value is read in pieces of this size.
 const MAX_VALUE_BYTES: usize = 256 << 10;
+/// Rows between two checkpoints of a background job.
+const CHECKPOINT_ROWS: u64 = 64;
 /// Limit on the memory of all connections in this process.
 const MAX_HEAP_BYTES: usize = 16 << 20;
 
@@ -35,10 +39,13 @@ const OBJECTS: &str = "SELECT type, name, sql, rootpage FROM sqlite_schema \
 /// The columns that are stored, sorted so that their order in the table does not count.
 const COLUMNS: &str = "SELECT name, pk, hidden FROM pragma_table_xinfo(?1) ORDER BY name";
 
+/// Names of tables with their hashes.
+pub(super) type TableHashes = Vec<(String, u128)>;
+
 pub(super) struct Database {
     connection: Connection,
     /// Dropped after the connection.
-    _files: StagedFiles,
+    _files: Option<StagedFiles>,
 }
 
 struct StagedFiles(PathBuf);
@@ -91,12 +98,40 @@ impl Database {
             Ok(files)
         };
         let files = while_unchanged(&path, stamps, copy)?;
-        let connection = open(&files.0).map_err(|error| unreadable(&path, &error))?;
-        Ok(Self { connection, _files: files })
+        let connection =
+            open(&files.0, OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(|error| unreadable(&path, &error))?;
+        Ok(Self { connection, _files: Some(files) })
+    }
+
+    /// Opens a database under `root`, where no file changes. It writes nothing there, and stages the database only if a
+    /// transaction must be rolled back.
+    pub(super) fn in_copy(root: &Path, folder: &Folder, name: &OsStr, staging: &Staging) -> io::Result<Self> {
+        // SQLite retires a log or a journal by deleting it, truncating it or zeroing its header.
+        let is_active = |suffix: &str| match folder.open(&with_suffix(name, suffix)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            file => {
+                let mut first = [0];
+                io::Result::Ok(file?.read(&mut first)? == 1 && first != [0])
+            }
+        };
+        if is_active("-journal")? {
+            return Self::stage(folder, name, staging);
+        }
+        // `immutable` ignores a log, and anything else would create one. An exclusive lock needs write access.
+        let options = if is_active("-wal")? { "vfs=unix-none" } else { "immutable=1" };
+        let path = root.join(&folder.path).join(name);
+        let escaped: Vec<_> =
+            path.as_os_str().as_encoded_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
+        let uri = format!("file:{}?{options}", escaped.concat());
+        match open(Path::new(&uri), OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI) {
+            Ok(connection) => Ok(Self { connection, _files: None }),
+            // The path may be too long for SQLite.
+            Err(_) => Self::stage(folder, name, staging),
+        }
     }
 
     /// The hash of each table that has rows, and that of the schema unless it is empty.
-    pub(super) fn hashes(&self, ignored: &Ignored) -> rusqlite::Result<Vec<(String, u128)>> {
+    pub(super) fn hashes(&self, ignored: &Ignored) -> rusqlite::Result<TableHashes> {
         let mut hashes = Vec::new();
         let version: u32 = self
             .connection
@@ -110,17 +145,40 @@ impl Database {
             schema = schema.wrapping_add(definition_hash(object.get_ref(2)?.as_bytes()?));
             // A virtual table has no page. Its data is in ordinary tables.
             if object.get_ref(0)?.as_str()? == "table" && object.get::<_, Option<i64>>(3)? > Some(0) {
-                let mut sum = 0_u128;
-                self.scan(&self.table(&name, &ignored)?, |hash, _| {
-                    sum = sum.wrapping_add(hash);
-                    Ok(())
-                })?;
+                let sum = self.table_hash(self.table(&name, &ignored)?)?;
                 hashes.push((name, sum));
             }
         }
         hashes.extend(ignored.within(SCHEMA).map(|_| (SCHEMA.to_owned(), schema)));
         hashes.retain(|(_, hash)| *hash != 0);
         Ok(hashes)
+    }
+
+    /// Few tables have a large value, and testing each value's length is slow. So the first scan assumes that there is none.
+    fn table_hash(&self, mut table: Table) -> rusqlite::Result<u128> {
+        if let Some(row_id) = table.row_id.take() {
+            let limit = self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES as i32)?;
+            let sum = self.sum_of_rows(&table);
+            self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, limit)?;
+            match sum {
+                Err(error) if error.sqlite_error_code() == Some(ErrorCode::TooBig) => {
+                    table.row_id = Some(row_id)
+                }
+                sum => return sum,
+            }
+        }
+        self.sum_of_rows(&table)
+    }
+
+    fn sum_of_rows(&self, table: &Table) -> rusqlite::Result<u128> {
+        let mut sum = 0_u128;
+        let mut rows = 0_u64;
+        self.scan(table, |hash, _| {
+            sum = sum.wrapping_add(hash);
+            rows += 1;
+            if rows.is_multiple_of(CHECKPOINT_ROWS) { checkpoint() } else { Ok(()) }
+        })?;
+        Ok(sum)
     }
 
     /// `ignored` is what the pointers leave out within this table.
@@ -192,6 +250,7 @@ impl Database {
         let mut hash = Xxh3::new();
         let mut buffer = vec![0; MAX_VALUE_BYTES];
         for offset in (0..value.len()).step_by(MAX_VALUE_BYTES) {
+            checkpoint()?;
             let read = value.read_at(&mut buffer, offset)?;
             hash.update(&buffer[..read]);
         }
@@ -199,11 +258,13 @@ impl Database {
     }
 }
 
-fn open(path: &Path) -> rusqlite::Result<Connection> {
-    let connection = Connection::open_with_flags(
-        path,
-        OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX,
-    )?;
+fn checkpoint() -> rusqlite::Result<()> {
+    background::checkpoint()
+        .map_err(|_| rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None))
+}
+
+fn open(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
+    let connection = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
     for (option, is_on) in [
         (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true),
         (DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true),
@@ -233,7 +294,7 @@ fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-fn with_suffix(name: &OsStr, suffix: &str) -> OsString {
+pub(super) fn with_suffix(name: &OsStr, suffix: &str) -> OsString {
     let mut name = name.to_owned();
     name.push(suffix);
     name

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{FileType, Stat};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::ignored::Ignored;
+use crate::snapshot::ignored::Ignored;
 use crate::snapshot::volume::folder::Folder;
 
 const READ_ATTEMPTS: u32 = 5;
@@ -55,23 +55,28 @@ pub(super) fn while_unchanged<S: PartialEq, T>(
 
 /// A hash of the names and stamps of the files under `root`. Any write after this returns changes it, unless it goes
 /// through a memory map.
-pub(crate) fn fingerprint(root: &Path, ignored: &Ignored) -> io::Result<u64> {
+pub(crate) fn fingerprint(root: &Path, ignored: &Ignored, excluded: &Ignored) -> io::Result<u64> {
     let mut hash = Xxh3::new();
-    let newest = add_folder(&Folder::root(root)?, ignored, &mut hash)?;
+    let newest = add_folder(&Folder::root(root)?, ignored, excluded, &mut hash)?;
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     std::thread::sleep(CLOCK_TICK.saturating_sub(now.saturating_sub(newest)));
     Ok(hash.finish())
 }
 
 /// Returns the time of the last write.
-fn add_folder(folder: &Folder, ignored: &Ignored, hash: &mut Xxh3) -> io::Result<Duration> {
+fn add_folder(
+    folder: &Folder,
+    ignored: &Ignored,
+    excluded: &Ignored,
+    hash: &mut Xxh3,
+) -> io::Result<Duration> {
     let mut newest = Duration::ZERO;
-    for name in folder.names()? {
+    for (name, excluded) in folder.retained(excluded)? {
         let Some(ignored) = ignored.within(&name.to_string_lossy()) else { continue };
         let mut add = || {
             let stat = folder.stat(&name)?;
             if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-                return add_folder(&folder.subfolder(&name)?, &ignored, hash);
+                return add_folder(&folder.subfolder(&name)?, &ignored, &excluded, hash);
             }
             let stamp = Stamp::of(&stat);
             // A connection that only reads creates an empty log, and writes to its index.

@@ -41,7 +41,26 @@ impl Volume {
         let scratch = tempfile::tempdir().unwrap();
         let staging = StagingArea::new(scratch.path(), None).create().unwrap();
         let pointers: Vec<String> = pointers.iter().map(|pointer| (*pointer).into()).collect();
-        hash(self.0.path(), &Ignored::new(&pointers), &staging)
+        hash(self.0.path(), &Scope::new(&pointers, &[]), &staging)
+    }
+
+    fn fingerprints(&self) -> Fingerprints {
+        content::fingerprints(self.0.path(), &Ignored::default()).unwrap()
+    }
+
+    /// Hashes the volume as a copy with these fingerprints. Nothing can be staged unless it `has_room`.
+    fn hash_as_copy(&self, memo: &mut Memo, files: &Fingerprints, has_room: bool) -> FileState {
+        let scratch = tempfile::tempdir().unwrap();
+        let staging = StagingArea::new(scratch.path(), (!has_room).then_some(0)).create().unwrap();
+        memo.hash_copy(self.0.path(), files, &Scope::default(), &staging).unwrap()
+    }
+
+    fn copy(&self) -> Self {
+        let copy = Self(TempDir::with_prefix("a?b#c%41 ").unwrap());
+        for file in fs::read_dir(self.0.path()).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), copy.0.path().join(file.file_name())).unwrap();
+        }
+        copy
     }
 }
 
@@ -113,11 +132,17 @@ fn a_live_database_counts_with_its_log_and_without_open_transactions_and_is_not_
                  BEGIN; UPDATE users SET name = hex(zeroblob(200000));"
             ))
             .unwrap();
-        let before = stamp::fingerprint(live.0.path(), &Ignored::default()).unwrap();
+        let before = stamp::fingerprint(live.0.path(), &Ignored::default(), &Ignored::default()).unwrap();
         assert_eq!(differences(&expected, &live, &[]), [""; 0], "{mode}");
-        assert_eq!(stamp::fingerprint(live.0.path(), &Ignored::default()).unwrap(), before);
+        assert_eq!(
+            stamp::fingerprint(live.0.path(), &Ignored::default(), &Ignored::default()).unwrap(),
+            before
+        );
         connection.execute_batch("COMMIT").unwrap();
-        assert_ne!(stamp::fingerprint(live.0.path(), &Ignored::default()).unwrap(), before);
+        assert_ne!(
+            stamp::fingerprint(live.0.path(), &Ignored::default(), &Ignored::default()).unwrap(),
+            before
+        );
         assert_eq!(differences(&expected, &live, &[]), ["/app.db/users"], "{mode}");
     }
 }
@@ -213,4 +238,114 @@ fn a_differing_row_is_shown_with_its_key_and_columns() {
         r#"id = 2: [("id", [None, Some("2")]), ("name", [None, Some("NULL")])]"#
     );
     assert_eq!(compare(", (2, 'b', 1)", ", (3, 'b', 1)").unwrap(), r#": [("id", [Some("2"), Some("3")])]"#);
+}
+
+#[test]
+fn a_copy_has_the_hash_of_its_volume_and_is_neither_changed_nor_staged() {
+    const UNCOMMITTED: &str = "PRAGMA cache_size = 1; BEGIN; UPDATE users SET name = hex(zeroblob(200000));";
+    for (mode, last, needs_rollback) in [
+        ("WAL", "", false),
+        ("WAL", UNCOMMITTED, false),
+        ("WAL", "PRAGMA wal_checkpoint(TRUNCATE);", false),
+        ("PERSIST", "", false),
+        ("DELETE", "", false),
+        ("DELETE", UNCOMMITTED, true),
+    ] {
+        let live = Volume::with_files(&[("notes", b"text")]);
+        let connection = live.connect();
+        let sql =
+            format!("PRAGMA journal_mode = {mode}; {USERS} INSERT INTO users VALUES (1, 'a', 1); {last}");
+        connection.execute_batch(&sql).unwrap();
+        let open = live.copy();
+        drop(connection);
+        for copy in [open, live.copy()] {
+            let files = copy.fingerprints();
+            let found = copy.hash_as_copy(&mut Memo::default(), &files, needs_rollback);
+            assert_eq!(found, live.state(&[]).unwrap(), "{sql}");
+            assert_eq!(copy.fingerprints(), files, "{sql}");
+        }
+    }
+}
+
+#[test]
+fn the_rows_of_a_database_are_read_again_only_if_its_fingerprint_has_changed() {
+    let volume = Volume::with_sql(USERS);
+    let mut memo = Memo::default();
+    let original = volume.fingerprints();
+    volume.hash_as_copy(&mut memo, &original, false);
+    fs::write(volume.0.path().join("notes"), "text").unwrap();
+    let with_notes = volume.fingerprints();
+    let without_row = volume.state(&[]).unwrap();
+    volume.connect().execute_batch("INSERT INTO users VALUES (1, 'a', 1)").unwrap();
+    assert_eq!(volume.hash_as_copy(&mut memo, &with_notes, false), without_row);
+    assert_eq!(volume.hash_as_copy(&mut memo, &volume.fingerprints(), false), volume.state(&[]).unwrap());
+}
+
+#[test]
+fn a_restored_volume_is_recognized_until_the_application_writes_to_it() {
+    let volume = Volume::with_sql(&format!("PRAGMA journal_mode = WAL; {USERS}"));
+    let root = volume.0.path();
+    fs::write(root.join("dump.rdb"), "REDIS0011").unwrap();
+    let scope = Scope::new(&["/*-wal".into()], &[]);
+    let expected = volume.state(&[]).unwrap();
+    let memo = Memo::of_restored(root, &scope, expected.hash.clone()).unwrap();
+    let connection = volume.connect();
+    connection.execute_batch("SELECT * FROM users").unwrap();
+    assert_eq!(memo.recall(root, &scope).unwrap(), Some(expected));
+    connection.execute_batch("INSERT INTO users VALUES (1, 'a', 1)").unwrap();
+    assert_eq!(memo.recall(root, &scope).unwrap(), None);
+}
+
+#[test]
+fn an_excluded_file_counts_as_absent() {
+    let volume =
+        Volume::with_files(&[("notes", b"text"), ("PG_VERSION", b"1"), ("x", b"1"), ("x-wal", b"1")]);
+    let scratch = tempfile::tempdir().unwrap();
+    let staging = StagingArea::new(scratch.path(), None).create().unwrap();
+    let scope = Scope::new(&[], &["/PG_*".into(), "/x".into()]);
+    let restored = Volume::with_files(&[("notes", b"text")]);
+    assert_eq!(hash(volume.0.path(), &scope, &staging).unwrap(), restored.state(&[]).unwrap());
+}
+
+#[test]
+fn the_quick_scan_gives_the_hash_of_the_one_that_reads_large_values_in_pieces() {
+    for encoding in ["UTF-8", "UTF-16le"] {
+        for length in [1, 131_072, 131_073, 262_143, 262_144, 262_145] {
+            for value in [format!("printf('%.*c', {length}, 'x')"), format!("zeroblob({length})")] {
+                let volume = Volume::with_sql(&format!(
+                    "PRAGMA encoding = '{encoding}'; CREATE TABLE t (v, r REAL); INSERT INTO t VALUES ({value}, 2);
+                     ALTER TABLE t ADD COLUMN added REAL DEFAULT 3;"
+                ));
+                let staging = StagingArea::new(volume.0.path(), None).create().unwrap();
+                let folder = Folder::root(volume.0.path()).unwrap();
+                let database = Database::stage(&folder, OsStr::new("app.db"), &staging).unwrap();
+                let mut expected = 0;
+                let keep = |hash, _: &rusqlite::Row<'_>| {
+                    expected = hash;
+                    Ok(())
+                };
+                database.scan(&database.table("t", &Ignored::default()).unwrap(), keep).unwrap();
+                assert_eq!(
+                    database.hashes(&Ignored::default()).unwrap()[0].1,
+                    expected,
+                    "{encoding} {value}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_exclusion_takes_no_table_no_log_of_a_kept_store_and_no_similar_directory() {
+    let files: [(&str, &[u8]); 5] =
+        [("MANIFEST-1", b"1"), ("000003.log", b"1"), ("app.log", b"1"), ("x", b"1"), ("x-journal/a", b"1")];
+    let volume = Volume::with_files(&files);
+    let scope = Scope::new(&[], &["/*.log".into(), "/x".into(), "/*/users".into()]);
+    let retained = Folder::root(volume.0.path()).unwrap().retained(&scope.excluded).unwrap();
+    let names: Vec<_> = retained.into_iter().map(|(name, _)| name).collect();
+    assert_eq!(names, ["000003.log", "MANIFEST-1", "x-journal"]);
+
+    let database = Volume::with_sql(&format!("{USERS} INSERT INTO users VALUES (1, 'a', 1);"));
+    let staging = StagingArea::new(volume.0.path(), None).create().unwrap();
+    assert_eq!(hash(database.0.path(), &scope, &staging).unwrap(), database.state(&[]).unwrap());
 }

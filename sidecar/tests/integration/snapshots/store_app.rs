@@ -42,6 +42,8 @@ pub(super) struct AppState {
     /// Delays `GET /state` until it is cleared.
     pub(super) holds_reads: AtomicBool,
     pub(super) reads: AtomicUsize,
+    /// How long each `GET /state` takes.
+    pub(super) read_delay_ms: AtomicU64,
     /// Unless it is 0, `GET /check` responds with this status instead of the state.
     pub(super) check_status: AtomicU16,
     pub(super) fails_imports: AtomicBool,
@@ -119,6 +121,9 @@ async fn read(State(app): State<Arc<AppState>>, Path(key): Path<String>) -> Stri
 async fn read_all(State(app): State<Arc<AppState>>) -> Json<Data> {
     app.reads.fetch_add(1, SeqCst);
     until_cleared(&app.holds_reads).await;
+    if let delay @ 1.. = app.read_delay_ms.load(SeqCst) {
+        tokio::time::sleep(std::time::Duration::from_millis(delay)).await;
+    }
     Json(app.data.lock().clone())
 }
 

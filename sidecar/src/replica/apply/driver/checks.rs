@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use decree_wire::document::snapshots::Source;
+
 use super::Driver;
-use crate::replica::checks::hash_state;
-use crate::replica::checks::worker::{self, Occasion};
+use crate::replica::checks::check::Occasion;
+use crate::replica::checks::{check_state, worker};
 use crate::replica::halt::{Halt, sleep_or_stop};
 use crate::replica::pipeline::Pipeline;
 use crate::replica::status::progress::ApplicationHealth;
@@ -27,7 +29,11 @@ impl Driver<'_> {
         }
         let position = self.pipeline.checkpointer.position();
         if self.pipeline.checks.state.poll(position) && self.context.state.reached() {
-            self.check_state(Occasion::Idle).await;
+            self.check_state(Occasion::Idle).await?;
+        }
+        self.publish_pacing();
+        if is_healthy && self.context.state.reached() && self.takes_volume_snapshots() {
+            self.pipeline.checks.state.warm();
         }
         if let Some(position) = position
             && self.context.state.reached()
@@ -36,6 +42,18 @@ impl Driver<'_> {
             checks.peers.poll(position, checks.state.interval_ms().is_some());
         }
         Ok(())
+    }
+
+    pub(super) fn publish_pacing(&self) {
+        if let Some(access) = &self.context.snapshots {
+            access.snapshots.set_paced(self.pipeline.checks.paced(self.core.has_keys()));
+        }
+    }
+
+    fn takes_volume_snapshots(&self) -> bool {
+        let settings = || self.context.snapshots.as_ref()?.snapshots.settings();
+        self.context.volume.is_some()
+            && settings().is_some_and(|settings| settings.source() == Source::Volume {})
     }
 
     /// Waits until the features' queues can take more outcomes.
@@ -66,16 +84,17 @@ impl Driver<'_> {
     }
 
     /// Hashes and publishes the state of a healthy application.
-    pub(super) async fn check_state(&mut self, occasion: Occasion) {
+    pub(super) async fn check_state(&mut self, occasion: Occasion) -> Result<(), Halt> {
         let is_healthy = self.is_healthy();
         let Pipeline { dispatcher, checkpointer, checks, .. } = &mut *self.pipeline;
-        let Some(position) = checkpointer.position() else { return };
+        let Some(position) = checkpointer.position() else { return Ok(()) };
+        checks.settle()?;
         // Two revisions have a state at a handover's position, and may export it differently.
         if is_healthy && self.context.admission.origin() != Some(position) {
-            let hashing = hash_state(self.context, dispatcher, checks, position, occasion);
-            // A failure has been reported as a warning.
-            let _ = self.stop.run_until_cancelled(hashing).await;
+            let checking = check_state(self.context, dispatcher, checks, position, occasion);
+            self.stop.run_until_cancelled(checking).await;
         }
+        Ok(checks.settle()?)
     }
 
     /// Fails once a replay has reached its head with a contradiction, and rejects the snapshot that may have caused it.

@@ -36,6 +36,11 @@ impl Driver<'_> {
         ahead: Vec<StoredEntry>,
         end: &Writer<LogEnd>,
     ) -> Result<Infallible, Halt> {
+        // The sidecar may have restarted right after it restored its origin.
+        if self.context.admission.origin() == self.pipeline.checkpointer.position() {
+            self.pipeline.checks.peers.ignore_earlier_votes();
+        }
+        self.publish_pacing();
         self.check_replay().await?;
         self.apply(ahead).await?;
         let mut last_commit = Commit { at: Instant::now(), next: None };
