@@ -47,6 +47,12 @@ fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
         }
         NewEntry::Control(Control::Snapshot(SnapshotEntry { agent, class, step, .. })) => {
             tracing::info!(%position, "appended {step:.12?}");
+            if let Step::Digest { round, .. } = step
+                && let Some(class) = class_named(class)
+                && world.models[class].state().iter().rev().take_while(|(at, _)| at > round).count() >= 10
+            {
+                world.count("votes that are ten commands late");
+            }
             if let Step::Digest { round, hash } = step
                 && let Some(class) = class_named(class)
             {

@@ -140,6 +140,9 @@ impl Run {
             invariants::check_replica(pod);
             invariants::check_reports(pod);
             count_readiness_with_blocked_key(pod);
+            if pod.sidecar.as_ref().is_some_and(|sidecar| sidecar.paced().check_ms.is_some()) {
+                self.cluster.world.lock().count("ticks at which a pod's checks are paced");
+            }
         }
         self.verdict()?;
         let length = Duration::from_millis(self.cluster.world.lock().rng.u64(TICK_MS));

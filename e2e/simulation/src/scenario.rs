@@ -12,7 +12,7 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
     CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
-    RECORDING_LEVEL, RESYNC_LEVEL, SCRIPTS_LEVEL, Settings,
+    PACING_LEVEL, RECORDING_LEVEL, RESYNC_LEVEL, SCRIPTS_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -33,7 +33,9 @@ pub const COMBINED_SEEDS: Range<u64> = 400..500;
 /// The first seeds with origins and resyncs. The pattern repeats after `SHARING_PERIOD` seeds.
 pub const SHARING_SEEDS: Range<u64> = 600..700;
 pub(crate) const SHARING_PERIOD: u64 = 1200;
-/// Every seed from here on is such a seed.
+/// The first seeds whose hashes arrive late. The pattern repeats from the end of the range.
+pub const LATE_SEEDS: Range<u64> = SHARING_PERIOD..2 * SHARING_PERIOD;
+/// Every seed from here on is like those in [`COMBINED_SEEDS`].
 pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
 /// An index into [`CLASSES`].
@@ -141,6 +143,8 @@ pub(crate) struct Scenario {
     pub(crate) shares_state: bool,
     /// It has `rollout.initialState: FirstPod`.
     pub(crate) shares_first_start: bool,
+    /// The log is at [`PACING_LEVEL`], so hashes arrive late and slow checks are spaced.
+    pub(crate) has_late_hashes: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -189,6 +193,7 @@ impl Scenario {
             are_handovers_off: false,
             shares_state: false,
             shares_first_start: false,
+            has_late_hashes: false,
         }
     }
 
@@ -316,6 +321,7 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
+                _ if self.has_late_hashes => PACING_LEVEL,
                 _ if self.shares_state => RESYNC_LEVEL,
                 _ if self.key_upgrade == KeyUpgrade::Done => SCRIPTS_LEVEL,
                 _ if self.has_subscriptions() => EVENT_CONTROLS_LEVEL,

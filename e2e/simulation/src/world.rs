@@ -16,8 +16,8 @@ use crate::damage::Damage;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, KEYED_SEEDS, KeyUpgrade, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD,
-    SHARING_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
+    COMBINED_SEEDS, ClassId, KEYED_SEEDS, KeyUpgrade, LATE_SEEDS, ONLY_COMBINED_FROM, ROLLING,
+    SHARING_PERIOD, SHARING_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
 
@@ -184,6 +184,7 @@ impl World {
         if SHARING_SEEDS.contains(&(seed % SHARING_PERIOD)) {
             scenario.add_sharing(&mut rng, seed);
         }
+        scenario.has_late_hashes = LATE_SEEDS.contains(&(seed % LATE_SEEDS.end));
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),

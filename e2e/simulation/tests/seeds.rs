@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES,
-    SUBSCRIPTION_SEEDS, run, run_all,
+    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS,
+    STATE_LOSSES, SUBSCRIPTION_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -114,6 +114,35 @@ fn seeds_with_origins_and_resyncs_survive_a_crash_at_every_step() {
     }
 }
 
+#[test]
+fn seeds_with_late_hashes_keep_every_invariant_and_pace_their_checks() {
+    let report = run_without_failure(LATE_SEEDS.start..LATE_SEEDS.start + 30);
+    for (what, least) in [
+        ("votes that are ten commands late", 30),
+        ("ticks at which a pod's checks are paced", 30),
+        ("snapshots stored", 30),
+        ("disputes", 1),
+        ("handovers between running pods", 1),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+#[ignore = "is slow: cargo verify --full"]
+fn seeds_with_late_hashes_keep_every_invariant_with_every_feature() {
+    for (seeds, count) in [
+        (0..100, 100),
+        (KEYED_SEEDS, 25),
+        (SUBSCRIPTION_SEEDS, 25),
+        (COMBINED_SEEDS, 25),
+        (SHARING_SEEDS, 60),
+    ] {
+        let first = LATE_SEEDS.start + seeds.start;
+        run_without_failure(first..first + count);
+    }
+}
+
 /// Gives this thread, and those that it starts, the lowest CPU priority. The seeds fill every core for minutes but have
 /// no deadlines in real time, unlike the test cluster that `cargo verify` runs beside them.
 fn lower_priority() {
@@ -189,6 +218,7 @@ fn a_seed_replays_exactly() {
         .chain(SUBSCRIPTION_SEEDS.take(2))
         .chain(COMBINED_SEEDS.take(1))
         .chain(SHARING_SEEDS.take(2))
+        .chain(LATE_SEEDS.take(2))
     {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
