@@ -156,6 +156,9 @@ impl Check<'_> {
         let Self { class, fresh, patience, .. } = *self;
         let mut statuses = class.statuses.subscribe();
         let known: Vec<_> = snapshot_troubles(&statuses.borrow()).cloned().collect();
+        // The result needs one more state check from every agent.
+        let paced_ms = statuses.borrow().iter().flatten().filter_map(|status| status.paced.check_ms).max();
+        let patience = patience + Duration::from_millis(paced_ms.unwrap_or(0));
         let mut deadline = Instant::now() + patience;
         let mut reached = None;
         while let Ok(Ok(())) = timeout_at(deadline, statuses.changed()).await {
