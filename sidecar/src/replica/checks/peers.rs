@@ -59,7 +59,7 @@ struct Instance {
     timeline: Timeline,
     peers: Peers,
     /// The votes with a state that this agent may yet hash, by the start of their span and by agent.
-    state_votes: BTreeMap<(Position, String), Vote>,
+    state_votes: BTreeMap<(Position, String), StateVote>,
     /// The digest with which the sidecar restarted. It cannot compare votes on earlier positions.
     resumed_digest: Option<u32>,
     /// The dispute in the journal, and since when this process has known of one.
@@ -70,6 +70,13 @@ struct Instance {
     /// When this agent last asked because of its dispute, and how long it pauses from then.
     backoff: Option<(Instant, Duration)>,
     had_support: bool,
+}
+
+#[derive(Clone, Debug)]
+struct StateVote {
+    vote: Vote,
+    /// Otherwise a difference only leads to a request for new votes.
+    can_dispute: bool,
 }
 
 impl Instance {
@@ -108,7 +115,7 @@ impl Instance {
         }
     }
 
-    fn keep_state_vote(&mut self, agent: &str, position: Position, vote: Vote) {
+    fn keep_state_vote(&mut self, agent: &str, position: Position, vote: StateVote) {
         let Some(span) = self.timeline.span_of(position) else { return };
         self.state_votes.insert((span.start, agent.to_owned()), vote);
         self.state_votes.retain(|(start, _), _| self.timeline.may_get_state(*start));
@@ -174,9 +181,10 @@ impl Observer for PeerCheck {
         let asks = matches!(content, Some(Content::Comparison(Comparison { asks: true, .. })));
         if agent != self.agent {
             instance.must_reply |= asks;
-            instance.compare(agent, position, &vote, is_live || self.counts_replayed_votes);
-            if vote.has_state() && (is_live || self.counts_replayed_votes) {
-                instance.keep_state_vote(agent, position, vote);
+            let can_dispute = is_live || self.counts_replayed_votes;
+            instance.compare(agent, position, &vote, can_dispute);
+            if vote.has_state() {
+                instance.keep_state_vote(agent, position, StateVote { vote, can_dispute });
             }
         } else if asks && is_live {
             instance.peers.asked();
@@ -254,9 +262,9 @@ impl PeerCheck {
         } else {
             self.history.announce(found.position, instance.timeline.vote(span), false);
         }
-        for ((start, agent), vote) in instance.state_votes.clone() {
+        for ((start, agent), StateVote { vote, can_dispute }) in instance.state_votes.clone() {
             if start == span.start {
-                instance.compare(&agent, start, &vote, true);
+                instance.compare(&agent, start, &vote, can_dispute);
             }
         }
         self.save()

@@ -76,6 +76,7 @@ struct Agent {
     position: Position,
     history: Arc<SharedHistory>,
     findings: Writer<Findings>,
+    is_live: bool,
     _state: TempDir,
 }
 
@@ -128,8 +129,16 @@ impl Agent {
             pacing: PacingTracker::new(history.clone(), journal),
         };
         let decider = decider(Dedup::default(), Position(0));
-        let mut agent =
-            Self { checks, app, decider, position: Position(0), history, findings, _state: state };
+        let mut agent = Self {
+            checks,
+            app,
+            decider,
+            position: Position(0),
+            history,
+            findings,
+            is_live: true,
+            _state: state,
+        };
         agent.ignore(&[]);
         agent.apply_commands(1);
         agent
@@ -145,8 +154,8 @@ impl Agent {
         let chain = Chain::default();
         let applied =
             Applied { entry, result, note, chain, response: None, is_redelivery: false, is_overtaken: false };
-        self.checks.peers.applied(&applied, true).unwrap();
-        self.checks.state.applied(&applied, true).unwrap();
+        self.checks.peers.applied(&applied, self.is_live).unwrap();
+        self.checks.state.applied(&applied, self.is_live).unwrap();
         applied
     }
 
@@ -281,4 +290,17 @@ async fn the_hash_of_an_earlier_instance_is_dropped() {
     agent.checks.state.reset(Reset::Empty);
     assert!(!agent.finish(held).await);
     assert_eq!(agent.published(), None);
+}
+
+#[tokio::test]
+async fn a_rebuilt_agent_asks_for_new_votes_if_its_state_differs_from_a_replayed_one() {
+    for (state_of_peer, asks) in [(1, false), (7, true)] {
+        let mut agent = Agent::new();
+        agent.is_live = false;
+        agent.read_vote("a-1", agent.position, state_of_peer);
+        agent.check().await;
+        agent.checks.peers.poll(agent.position, true);
+        assert_eq!(agent.history.comparison.lock().as_ref().unwrap().asks, asks);
+        assert!(!agent.findings.lock().is_disputed);
+    }
 }
