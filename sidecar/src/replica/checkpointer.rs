@@ -322,7 +322,11 @@ impl Checkpointer {
             current: chain.at(at),
             compared: chain.compared.clone(),
         });
+        let replay = status.take_finished_replay();
         drop(status);
+        if let Some((entries, took)) = replay {
+            tracing::info!(entries, ?took, "replayed the log");
+        }
         self.state.status.notify();
     }
 

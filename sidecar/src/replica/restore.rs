@@ -27,7 +27,7 @@ use crate::snapshot::volume::Volume;
 mod install;
 pub(super) mod start;
 
-use install::{Installation, Interrupted};
+use install::{Fetched, Installation, Interrupted};
 
 /// Interval between checks for a snapshot while the replica cannot continue without one.
 const TRIMMED_RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -167,15 +167,16 @@ impl Restorer {
                 continue;
             }
             halts.set_waiting(Some(diagnosis::restoring(Some(position))));
-            match stop.run_until_cancelled(access.snapshots.stage(snapshot)).await.ok_or(Halt::Stopped)? {
-                Ok(staging) => {
+            let fetching = Box::pin(Fetched::fetch(context, access, snapshot));
+            match stop.run_until_cancelled(fetching).await.ok_or(Halt::Stopped)? {
+                Ok(fetched) => {
                     self.install(Installation {
                         context,
                         pipeline,
                         halts,
                         access,
                         snapshot,
-                        staging,
+                        fetched,
                         lineage,
                         stop,
                     })
@@ -192,7 +193,15 @@ impl Restorer {
                     return Ok(Ok(true));
                 }
                 Err(error @ Error::Unavailable(_)) => return Ok(Err(error)),
+                Err(Error::Failed(why)) if context.admission.is_tentative(&snapshot.manifest) => {
+                    return Err(Halt::Wait(diagnosis::resync_load_failed(&why)));
+                }
                 Err(error) => {
+                    // The catalog reports damage, but not a volume that cannot be written.
+                    if let Error::Failed(why) = &error {
+                        let trouble = diagnosis::restore_failed(position, why);
+                        access.snapshots.report(reason::SNAPSHOT_FAILED, Some(trouble.message));
+                    }
                     tracing::warn!(%error, %position, "cannot use a snapshot; trying the previous one");
                     failure.get_or_insert(error);
                 }
@@ -347,7 +356,9 @@ fn can_restore(context: &Context, access: &SnapshotAccess, manifest: &Manifest, 
     let fits = match manifest.state {
         AppState::Commands { .. } => true,
         AppState::Http { .. } => matches!(source, Some(Source::Http { .. })),
-        AppState::Volume { .. } => context.volume.is_some() && !context.is_volume_released(),
+        AppState::Volume { .. } | AppState::Blocks(_) => {
+            context.volume.is_some() && !context.is_volume_released()
+        }
     };
     fits && context.admission.may_restore(manifest)
         && lineage.includes(&manifest.id)

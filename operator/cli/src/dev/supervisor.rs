@@ -31,6 +31,8 @@ const QUIET_FILTER: &str =
     "off,decree_sidecar::runtime::process=error,decree_sidecar::server::proxy::jwt=warn";
 /// A sidecar that fails sooner than this is misconfigured.
 const SIDECAR_STARTUP: Duration = Duration::from_secs(5);
+/// A sidecar refuses a volume that has files, but not this one.
+const VOLUME_MARKER: &str = ".decree";
 
 pub(super) struct Supervisor<'a> {
     agent: &'a Agent,
@@ -66,11 +68,17 @@ impl<'a> Supervisor<'a> {
     pub(super) async fn run(&self, stop: &CancellationToken) -> Result<()> {
         let hook = self.launch.hook.map(|runtime| hook::install(self.agent, runtime));
         let variables = hook.transpose()?.unwrap_or_default();
+        let files = self.agent.files_dir();
+        // An earlier run may have had another engine.
+        remove_dir(&files)?;
         while !stop.is_cancelled() {
             let uid = uuid::Uuid::new_v4().to_string();
             let pod = stop.child_token();
-            remove_dir(&self.agent.files_dir())?;
-            std::fs::create_dir(self.agent.files_dir())?;
+            // Like a claim, a volume outlives its pod. The sidecar rewrites what differs from the snapshot.
+            if !self.launch.has_volume || !files.join(VOLUME_MARKER).exists() {
+                remove_dir(&files)?;
+                std::fs::create_dir(&files)?;
+            }
             let replace = async {
                 pod.run_until_cancelled(self.agent.replace.notified()).await;
                 pod.cancel();

@@ -1,5 +1,6 @@
 //! `decree dev` with `rollout.strategy: Handover`. Every payment is for 50, so a limit of 100 approves it, and 10 does not.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -9,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::processes::processes;
 use crate::session::{Session, until};
-use crate::support::{DECREE, LIMITS, REQUEST_TIMEOUT, spawn, write_manifest};
+use crate::support::{DECREE, LIMITS, REQUEST_TIMEOUT, spawn, take_snapshot, write_manifest};
 use crate::wait::{
     wait_exit, wait_first_revision, wait_for, wait_history, wait_no_processes, wait_output, wait_position,
 };
@@ -167,6 +168,25 @@ fn an_only_copy_with_a_volume_gets_handovers_on_its_existing_log() {
     client.check(&session, &[true], 1);
     project.reload(&session, &mut client, "10", "every copy runs revision 3");
     client.check(&session, &[true, false], 1);
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn a_rebuilt_copy_keeps_only_the_files_of_the_snapshot() {
+    let project = Project::new(&[&[REPLICATE, VOLUME]]);
+    let session = project.start(&["--agents=1"]);
+    let mut client = Client::new("/pay");
+    client.pay(&session);
+    take_snapshot(&session);
+    client.pay(&session);
+    let files = project.path().join("state/agent-0/files");
+    let decisions = std::fs::File::open(files.join("decisions.json")).unwrap();
+    std::fs::write(files.join("stray"), "").unwrap();
+    let application = session.agents().unwrap()[0].application_pid.and_then(Pid::from_raw).unwrap();
+    kill_process(application, Signal::KILL).unwrap();
+    wait_for("the restore", || Ok(!files.join("stray").exists()));
+    client.check(&session, &[true], 1);
+    assert_eq!(decisions.metadata().unwrap().nlink(), 1, "the file was repaired in place");
 }
 
 #[test]

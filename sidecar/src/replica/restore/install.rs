@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::http::state::{StateHeaders, load_instruction};
 use crate::app::instance::verdict::Observation;
+use crate::replica::checks::check::Occasion;
 use crate::replica::checks::hash_state;
-use crate::replica::checks::worker::Occasion;
 use crate::replica::context::Context;
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::restore::{self, CommandCheck, Remaining};
@@ -71,21 +71,49 @@ pub(super) async fn release_empty_volume(context: &Context) -> Result<(), Halt> 
     released.map_err(|error| Halt::Wait(diagnosis::volume_unusable(&error)))
 }
 
-/// One attempt at restoring a staged snapshot.
+/// A snapshot's verified parts. If it has a volume's files, those are in place.
+pub(super) struct Fetched {
+    staging: Staging,
+    /// How much of the volume had to be written. An archive is extracted in full.
+    written_bytes: Option<u64>,
+    started: Instant,
+}
+
+impl Fetched {
+    /// After an error, the volume may be partly restored. The application has not seen it.
+    pub(super) async fn fetch(
+        context: &Context,
+        access: &SnapshotAccess,
+        snapshot: &Candidate,
+    ) -> Result<Self, Error> {
+        let started = Instant::now();
+        let staging = access.snapshots.stage(snapshot).await?;
+        let mut written_bytes = None;
+        if snapshot.manifest.state.is_volume() {
+            let volume = context.volume.clone().ok_or_else(|| Error::failed("the pod has no volume"))?;
+            let restored = access.snapshots.restore_volume(snapshot, volume).await?;
+            let has_blocks = matches!(snapshot.manifest.state, AppState::Blocks(_));
+            written_bytes = has_blocks.then_some(restored.written_bytes);
+        }
+        Ok(Self { staging, written_bytes, started })
+    }
+}
+
+/// One attempt at restoring a fetched snapshot.
 pub(super) struct Installation<'a> {
     pub(super) context: &'a Context,
     pub(super) pipeline: &'a mut Pipeline,
     pub(super) halts: &'a Writer<Halts>,
     pub(super) access: &'a SnapshotAccess,
     pub(super) snapshot: &'a Candidate,
-    pub(super) staging: Staging,
+    pub(super) fetched: Fetched,
     pub(super) lineage: &'a Lineage,
     pub(super) stop: &'a CancellationToken,
 }
 
 impl Installation<'_> {
     fn open(&self, part: &Part) -> Result<PartReader, Error> {
-        Ok(PartReader::open(&self.staging, part)?)
+        Ok(PartReader::open(&self.fetched.staging, part)?)
     }
 
     pub(super) fn read_values(&self) -> Result<Arc<Values>, Interrupted> {
@@ -103,10 +131,9 @@ impl Installation<'_> {
     /// Moves the replica to the snapshot's position. After an error, an application that received any of it is rebuilt.
     pub(super) async fn load(&mut self, values: &Arc<Values>) -> Result<(), Interrupted> {
         let manifest = &self.snapshot.manifest;
-        let started = Instant::now();
         if let Some(part) = manifest.events.pending.clone() {
             let queues = self.context.queues.clone();
-            let staging = self.staging.clone();
+            let staging = self.fetched.staging.clone();
             queues.set_log(&self.context.config.class, self.lineage);
             let position = manifest.id.position;
             blocking(move || queues.load_pending(position, &staging, &part)).await?;
@@ -114,7 +141,7 @@ impl Installation<'_> {
         let import = {
             let state = self.context.state.clone();
             let values = values.clone();
-            let staging = self.staging.clone();
+            let staging = self.fetched.staging.clone();
             let manifest = manifest.clone();
             blocking(move || {
                 let window = manifest.window.iter().map(|segment| PartReader::open(&staging, &segment.part));
@@ -129,10 +156,16 @@ impl Installation<'_> {
         })?;
         self.adopt(values, commands)?;
         if let Some(volume) = self.context.volume.as_ref().filter(|volume| !volume.is_released()) {
+            // If the application's start changes no byte, the next check then need not hash any rows.
+            if let Some(hash) = &values.state_hash {
+                self.pipeline.checks.state.restored(hash).await;
+            }
             volume.release().map_err(|error| Halt::Local(diagnosis::volume_unusable(&error)))?;
         }
         let position = manifest.id.position;
-        tracing::info!(%position, bytes = manifest.bytes(), took = ?started.elapsed(), "restored a snapshot");
+        let written_bytes = self.fetched.written_bytes;
+        let took = self.fetched.started.elapsed();
+        tracing::info!(%position, bytes = manifest.bytes(), written_bytes, ?took, "restored a snapshot");
         Ok(())
     }
 
@@ -159,12 +192,8 @@ impl Installation<'_> {
     /// Gives the application its state. Returns how it responded to the stored commands, if there are any.
     async fn load_application(&mut self, values: &Values) -> Result<CommandCheck, Interrupted> {
         match &self.snapshot.manifest.state {
-            AppState::Volume { part } => {
-                let volume = self.context.volume.clone();
-                let files = self.open(part)?;
-                blocking(move || Ok(volume.ok_or_else(|| Error::failed("no volume"))?.reset(Some(files))?))
-                    .await?;
-            }
+            // The files are already in place.
+            AppState::Volume { .. } | AppState::Blocks(_) => {}
             AppState::Http { part, content_type, length } => {
                 release_empty_volume(self.context).await?;
                 let settings = ActiveSettings::new(values.settings.clone(), &self.context.config.class);
@@ -284,8 +313,12 @@ impl Installation<'_> {
             if is_volume {
                 checks.state.expect(instance, expected.clone());
             }
+            let started = Instant::now();
             let hashing = hash_state(self.context, dispatcher, checks, expected.position, Occasion::Snapshot);
             let hashed = self.stop.run_until_cancelled(hashing).await;
+            if let Some(Ok(_)) = hashed {
+                tracing::info!(position = %expected.position, took = ?started.elapsed(), "checked the restored state");
+            }
             if is_volume {
                 return hashed.map(drop).ok_or(Halt::Stopped);
             }

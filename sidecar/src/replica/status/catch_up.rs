@@ -1,6 +1,7 @@
 //! How far the replica has come, and how far it has to go.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use decree_wire::heartbeat::Digest;
 use decree_wire::position::{Incarnation, Position};
@@ -17,6 +18,8 @@ pub(crate) struct CatchUp {
     pub(crate) digests: Option<Digests>,
     pub(crate) counts: Counts,
     pub(crate) head: StartHead,
+    /// The end of the replay up to the head is still to be logged.
+    pub(crate) is_replay_unlogged: bool,
     /// The application has every command before the head, except those of blocked keys.
     pub(crate) lacks_only_blocked_keys: bool,
     /// Set during the replay into a new application instance.
@@ -78,6 +81,17 @@ impl CatchUp {
     pub(crate) fn set_start_head(&mut self, head: Position) {
         self.head = StartHead::At(head, ReplayEstimator::new(self.next, Instant::now()));
         self.lacks_only_blocked_keys = false;
+        self.is_replay_unlogged = true;
+    }
+
+    /// The length and the duration of a replay that has reached its head. Returns them only once.
+    pub(crate) fn take_finished_replay(&mut self) -> Option<(u64, Duration)> {
+        let StartHead::At(_, estimator) = &self.head else { return None };
+        if !self.is_replay_unlogged || !self.reached() {
+            return None;
+        }
+        self.is_replay_unlogged = false;
+        Some(estimator.done(self.next, Instant::now()))
     }
 
     pub(crate) fn start_rebuild(&mut self, earlier_position: Option<Position>) {

@@ -1,5 +1,7 @@
 //! Estimates the remaining time of a replay. No I/O: `now` is an argument.
 
+use std::time::Duration;
+
 use decree_wire::heartbeat::Rebuild;
 use decree_wire::position::Position;
 use tokio::time::Instant;
@@ -25,10 +27,14 @@ impl ReplayEstimator {
         if next == self.from { Self::new(next, now) } else { self }
     }
 
+    /// The number of positions before `next` that were replayed, and how long that took.
+    pub(crate) fn done(&self, next: Position, now: Instant) -> (u64, Duration) {
+        (next.0.saturating_sub(self.from.0), now.saturating_duration_since(self.began))
+    }
+
     /// The progress at `next`. `target` is `None` until the log's head is known.
     pub(crate) fn at(&self, next: Position, target: Option<Position>, now: Instant) -> Rebuild {
-        let done = next.0.saturating_sub(self.from.0);
-        let elapsed = now.saturating_duration_since(self.began);
+        let (done, elapsed) = self.done(next, now);
         let left = target.map(|target| u128::from(target.0.saturating_sub(next.0)));
         let remaining_ms = match left {
             Some(left) if done >= MIN_SAMPLE => {
@@ -42,8 +48,6 @@ impl ReplayEstimator {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
