@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Snapshots;
 use super::capture::Capture;
@@ -11,6 +11,7 @@ use super::copies::Copies;
 use super::error::Error;
 use super::publish::Published;
 use super::save::wait_for_events;
+use super::volume_state::Priority;
 use crate::protocol::snapshot_key::SnapshotKey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,7 +25,7 @@ impl Snapshots {
             if capture.id.origin_of.is_none() {
                 wait_for_events(&capture).await?;
             }
-            Box::pin(snapshots.publish(Arc::new(capture), None)).await
+            Box::pin(snapshots.publish_with(Arc::new(capture), None, Priority::Urgent)).await
         });
         match stored.await? {
             Published::Stored => Ok(()),
@@ -56,6 +57,17 @@ impl Snapshots {
         }
     }
 
+    /// Waits until a member without a bucket has tried to copy all of the group's snapshots.
+    pub(crate) async fn wait_for_imports(&self) {
+        while self.is_on_members() && !self.0.copies.borrow().has_asked_leader {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn is_on_members(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.stores_log && !settings.has_bucket())
+    }
+
     pub(crate) fn set_copies(&self, copies: Copies) {
         self.0.copies.send_replace(copies);
     }
@@ -76,7 +88,7 @@ impl Snapshots {
     }
 
     async fn wait_for_copies(&self, key: SnapshotKey, are_enough: impl Fn(&Copies) -> bool) {
-        let is_local = self.settings().is_some_and(|settings| settings.stores_log && !settings.has_bucket());
+        let is_local = self.is_on_members();
         let mut copies = self.0.copies.subscribe();
         while is_local && !are_enough(&copies.borrow_and_update()) {
             self.announce(key);

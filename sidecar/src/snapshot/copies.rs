@@ -9,4 +9,6 @@ pub(crate) struct Copies {
     pub(crate) on_all: Option<SnapshotKey>,
     /// Those that a majority of the voters has.
     pub(crate) on_majority: Vec<SnapshotKey>,
+    /// The last round of copying to this member included the leader's snapshots.
+    pub(crate) has_asked_leader: bool,
 }

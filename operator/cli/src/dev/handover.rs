@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use decree_wire::rollout::Activation;
+use decree_wire::rollout::{Activation, Role};
 
 use super::agent::Duty;
 use super::class::{Class, Statuses, latest_report};
@@ -68,7 +68,8 @@ impl Rollouts<'_> {
     }
 
     async fn roll_out(&self, class: &Class<'_>, revision: u64) -> Result<()> {
-        let limit = self.start_timeout + class.launch.handover_timeout() + PROTOCOL_TIMEOUT;
+        // The prefetch and the handover each have that timeout.
+        let limit = self.start_timeout + class.launch.handover_timeout() * 2 + PROTOCOL_TIMEOUT;
         // Until a revision has claimed the class, the candidate would replay the log instead.
         let claimed = |all: &Statuses| latest_report(all)?.active.revision.clone();
         if class.wait(self.start_timeout + PROTOCOL_TIMEOUT, claimed).await.is_none() {
@@ -124,7 +125,9 @@ impl Rollouts<'_> {
         let ended = |all: &Statuses| {
             // With a volume, the pause includes the application's start, which can outlast a write's timeout. With
             // `apply`, a retired agent forwards nothing. Earlier requests finish during the sidecars' roll call.
-            if launch.has_volume || launch.apply_path.is_some() && !candidate.is_starting.get() {
+            if launch.has_volume && is_past_prefetch(all, index)
+                || launch.apply_path.is_some() && !candidate.is_starting.get()
+            {
                 hold.get_or_insert_with(|| class.router.hold());
             }
             let exit = candidate.failure.borrow().as_ref().map(|cause| format!("the application {cause}"));
@@ -169,6 +172,12 @@ fn choose_candidate(class: &Class<'_>) -> usize {
         )
     };
     (0..class.agents.len()).rev().min_by_key(cost).unwrap_or_default()
+}
+
+/// Whether the candidate at `index` is about to pause the class, or has done so.
+fn is_past_prefetch(statuses: &Statuses, index: usize) -> bool {
+    let report = statuses[index].as_ref().and_then(|status| status.rollout.as_ref());
+    report.is_some_and(|report| report.prepared || report.role == Role::Incoming)
 }
 
 fn activation(statuses: &Statuses, revision: &str) -> Option<Activation> {

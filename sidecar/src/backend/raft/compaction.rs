@@ -128,8 +128,8 @@ impl Compaction {
         self.record_log_start(&archived);
         let inventories = self.inventories(&view, is_local, consumers.publishes).await;
         let leader = view.leader.and_then(|leader| inventories.get(&leader));
-        let mut settled =
-            view.leader == Some(view.id) || leader.is_some() || !(is_local || consumers.publishes);
+        let has_asked_leader = view.leader == Some(view.id) || leader.is_some();
+        let mut settled = has_asked_leader || !(is_local || consumers.publishes);
         if is_local {
             settled &= self.import(&settings, &inventories, settled).await;
         }
@@ -149,6 +149,7 @@ impl Compaction {
         self.snapshots.set_copies(Copies {
             on_all: catalog.of(&settings.class).rfind(is_shared).map(Manifest::key),
             on_majority: catalog.of(&settings.class).filter(is_durable).map(Manifest::key).collect(),
+            has_asked_leader,
         });
         let durable = catalog.snapshots.iter().filter(is_durable);
         settled &= durable.clone().count() == catalog.snapshots.len();

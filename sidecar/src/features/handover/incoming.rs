@@ -6,7 +6,7 @@ use decree_wire::position::Position;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{Handover, Holding, Replay, View, messages};
+use super::{Handover, Holding, Replay, View, messages, prefetch};
 use crate::protocol::note::{HandoverNote, Request};
 use crate::protocol::revisions::Phase;
 use crate::protocol::snapshot_key::SnapshotKey;
@@ -28,7 +28,13 @@ pub(super) async fn begin(replica: &mut dyn Incoming, handover: &Handover) -> Re
         };
         started?;
     }
-    let Some(begin) = ask_for_class(handover).await else { return Ok(false) };
+    if !prefetch::run(replica, handover).await {
+        return Ok(false);
+    }
+    handover.change(|view| view.is_prepared = true);
+    let begin = ask_for_class(handover).await;
+    handover.change(|view| view.is_prepared = false);
+    let Some(begin) = begin else { return Ok(false) };
     tracing::info!(%begin, "a handover to this agent began");
     handover.change(|view| view.holding = Holding::StateOf(Some(begin)));
     let snapshot = async {

@@ -77,6 +77,12 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
     })
 }
 
+pub(super) fn prefetching(position: Position) -> Trouble {
+    let message =
+        format!("This pod fetches the snapshot at position {position}, to shorten the handover's pause.");
+    trouble(reason::AWAITING_HANDOVER, message)
+}
+
 pub(super) fn reading_revisions() -> Trouble {
     let message = "Reading the log from the newest snapshot to find the active revision. If this lasts, check the \
                    snapshot store.";

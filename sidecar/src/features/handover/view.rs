@@ -73,6 +73,10 @@ pub(crate) struct View {
     has_settings: bool,
     /// The `Begin` entry of a resync from this very application, which keeps its state because it has no peer.
     pub(super) provided_for: Option<Position>,
+    /// The snapshot of the last prefetch that ran to its end, even if it failed.
+    pub(super) prefetched: Option<SnapshotKey>,
+    /// The agent is past its prefetch, and is asking for the class.
+    pub(super) is_prepared: bool,
     pub(super) resync: ResyncState,
     /// The chosen agent of a resync waits for this agent's fitness.
     pub(super) owes_fitness: bool,
@@ -465,6 +469,7 @@ impl View {
         let mut report = RolloutReport::default();
         report.revision = self.own.revision.clone();
         report.role = self.role();
+        report.prepared = self.is_prepared;
         report.changed = changed;
         report.active = active;
         report.failure = failure;

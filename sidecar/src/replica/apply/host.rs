@@ -15,7 +15,9 @@ use crate::replica::ports::host::{Host, Incoming, Outgoing, Saving};
 use crate::replica::resume;
 use crate::replica::status::publisher::Writer;
 use crate::replica::status::{Halted, Halts};
+use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;
+use crate::snapshot::ignored::Ignored;
 
 pub(super) struct ReplicaHost<'a> {
     context: &'a Context,
@@ -112,6 +114,15 @@ impl Incoming for ReplicaHost<'_> {
         self.context.volume.is_some()
     }
 
+    async fn prefetch(&mut self, snapshot: &Candidate) -> Result<(), Error> {
+        let Some(access) = &self.context.snapshots else { return Ok(()) };
+        let Some(volume) = &self.context.volume else { return Ok(()) };
+        access.snapshots.restore_volume(snapshot, volume.clone()).await?;
+        // The new revision's origin is captured in the pause. A restored volume has no excluded files.
+        access.snapshots.kept()?.warm(volume.root(), &Ignored::new(&[])).await;
+        Ok(())
+    }
+
     async fn wait_for_application(&mut self) -> Result<(), Halt> {
         self.pipeline.dispatcher.wait_for_instance(self.stop).await.map(drop)
     }
@@ -155,7 +166,7 @@ impl Outgoing for ReplicaHost<'_> {
             return None;
         }
         let mut round = Round::at_checkpoint(self.context, self.pipeline)?;
-        let (vote, _) = round.vote().await;
+        let vote = round.vote().await;
         Some((round.last.position, vote))
     }
 

@@ -7,6 +7,7 @@ use decree_wire::position::{EngineName, Position};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 use crate::replica::halt::Halt;
+use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;
 
 /// What it takes to find out whether the agent is active.
@@ -49,6 +50,9 @@ pub(crate) trait Incoming: Saving {
 
     /// Whether the application waits for its snapshot volume before it starts.
     fn has_volume(&self) -> bool;
+
+    /// Fills that volume with a snapshot's files, and leaves the application waiting. It may be canceled at any time.
+    async fn prefetch(&mut self, snapshot: &Candidate) -> Result<(), Error>;
 
     /// Waits until the application is healthy and accepts connections.
     async fn wait_for_application(&mut self) -> Result<(), Halt>;

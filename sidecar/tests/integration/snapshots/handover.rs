@@ -2,6 +2,7 @@
 
 mod disputes;
 mod overload;
+mod volumes;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -23,6 +23,12 @@ pub(crate) enum Conditions {
     Ignored,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReadFault {
+    Hang,
+    RefuseOnce,
+}
+
 #[derive(Default)]
 struct Bucket {
     conditions: Conditions,
@@ -31,6 +37,19 @@ struct Bucket {
     writes: usize,
     refused_suffix: Option<&'static str>,
     refusals: usize,
+    /// Applies to a GET of a key that contains the text.
+    read_fault: Option<(&'static str, ReadFault)>,
+}
+
+impl Bucket {
+    fn fault_for(&mut self, path: &str) -> Option<ReadFault> {
+        let (_, fault) = self.read_fault.filter(|(part, _)| path.contains(part))?;
+        self.refusals += 1;
+        if let ReadFault::RefuseOnce = fault {
+            self.read_fault = None;
+        }
+        Some(fault)
+    }
 }
 
 /// Runs until dropped.
@@ -69,6 +88,15 @@ impl S3Server {
         self.bucket.lock().refused_suffix = suffix;
     }
 
+    pub(crate) fn fail_reads_of(&self, part_of_key: &'static str, fault: ReadFault) {
+        self.bucket.lock().read_fault = Some((part_of_key, fault));
+    }
+
+    /// A read that hangs already goes on hanging.
+    pub(crate) fn serve_reads(&self) {
+        self.bucket.lock().read_fault = None;
+    }
+
     pub(crate) fn refusals(&self) -> usize {
         self.bucket.lock().refusals
     }
@@ -86,6 +114,12 @@ async fn handle(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
+    let fault = if method == Method::GET { bucket.lock().fault_for(uri.path()) } else { None };
+    match fault {
+        Some(ReadFault::Hang) => return std::future::pending().await,
+        Some(ReadFault::RefuseOnce) => return StatusCode::FORBIDDEN.into_response(),
+        None => {}
+    }
     let bucket = &mut *bucket.lock();
     let key = uri.path().trim_start_matches("/bucket/");
     match (method, query.get("prefix"), bucket.objects.get(key)) {
