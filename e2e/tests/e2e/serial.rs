@@ -17,6 +17,7 @@ mod group_outage;
 mod group_restore;
 mod group_rollouts;
 mod large_bodies;
+mod large_state;
 mod network_policies;
 mod pulsar;
 mod recorded_calls;
