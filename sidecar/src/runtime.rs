@@ -188,8 +188,9 @@ async fn start_listeners(
     let health_listener = listen(locations.health).await?;
     let proxy_listener = listen(locations.replicate).await?;
     let socket_listener = listen_unix(&locations.socket())?;
-    tasks.add("api", serve(api_listener, local, Limits::new(api::CONNECTIONS), stop.clone()));
-    tasks.add("socket", serve(socket_listener, socket, Limits::new(api::CONNECTIONS), stop.clone()));
+    let local_limits = Limits::new(FileBudget::of_process().local_connections);
+    tasks.add("api", serve(api_listener, local, local_limits, stop.clone()));
+    tasks.add("socket", serve(socket_listener, socket, local_limits, stop.clone()));
     tasks.add("health", serve(health_listener, health, Limits::new(admin::CONNECTIONS), stop.clone()));
     tasks.add_on(
         proxy_runtime,

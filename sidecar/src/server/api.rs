@@ -9,6 +9,7 @@ use http::StatusCode;
 use crate::agent::Agent;
 use crate::agent::status;
 use crate::server::body::BodyBudget;
+use crate::server::file_budget::FileBudget;
 use crate::server::problem::Problem;
 
 mod backup;
@@ -32,7 +33,7 @@ pub use crate::compat::service_names::in_server_api::*;
 pub use drain::{Error as DrainError, request_drain};
 
 /// Connection limit. Applies separately to the TCP port and the Unix socket.
-pub const CONNECTIONS: usize = 256;
+pub const CONNECTIONS: usize = FileBudget::FULL.local_connections;
 
 /// Returns the routers for localhost TCP and for the Unix socket.
 ///

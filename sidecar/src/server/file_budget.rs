@@ -1,4 +1,4 @@
-//! Fits the proxy's limits into the open file limit. A sidecar that cannot open a file cannot identify its application or
+//! Fits the listeners' limits into the open file limit. A sidecar that cannot open a file cannot identify its application or
 //! write its journal, so clients must never use all descriptors.
 
 use rustix::process::{Resource, getrlimit};
@@ -9,10 +9,13 @@ pub(crate) const ENOUGH_FILES: u64 = 4096;
 const RESERVED_FILES: u64 = 256;
 /// The proxy gets this many descriptors under any limit.
 const MIN_PROXY_FILES: u64 = 64;
+/// The local API's connections under a low limit.
+const MIN_LOCAL_CONNECTIONS: usize = 256;
 
-/// What the proxy's clients may hold at a time.
+/// What clients may hold at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileBudget {
+    /// Connections to the proxy.
     pub(crate) connections: usize,
     /// Forwarded requests, other than event streams.
     pub(crate) requests: usize,
@@ -20,10 +23,14 @@ pub(crate) struct FileBudget {
     pub(crate) streams: usize,
     /// Upgraded connections. They no longer count toward `connections`.
     pub(crate) tunnels: usize,
+    /// Connections to each listener of the local API. Pending commands cannot take them all, because the command in
+    /// delivery needs one for its calls.
+    pub(crate) local_connections: usize,
 }
 
 impl FileBudget {
-    pub(crate) const FULL: Self = Self { connections: 768, requests: 512, streams: 512, tunnels: 512 };
+    pub(crate) const FULL: Self =
+        Self { connections: 768, requests: 512, streams: 512, tunnels: 512, local_connections: 640 };
 
     /// Goes by the hard limit, because the sidecar raises the soft one.
     pub(crate) fn of_process() -> Self {
@@ -42,6 +49,7 @@ impl FileBudget {
             requests: Self::FULL.requests.min(connections),
             streams: connections * 2 / 3,
             tunnels: Self::FULL.tunnels.min(clients - connections),
+            local_connections: MIN_LOCAL_CONNECTIONS,
         }
     }
 }
@@ -57,6 +65,11 @@ mod tests {
             assert!(2 * (connections + tunnels) as u64 + RESERVED_FILES <= files, "{files}");
             assert!(0 < streams && streams < connections && tunnels > 0, "{files}");
         }
-        assert_eq!(FileBudget::within(ENOUGH_FILES - 1), FileBudget::FULL);
+        let FileBudget { connections, tunnels, local_connections, .. } = FileBudget::FULL;
+        assert!(2 * (connections + tunnels + local_connections) as u64 + RESERVED_FILES <= ENOUGH_FILES);
+        assert_eq!(
+            FileBudget { local_connections, ..FileBudget::within(ENOUGH_FILES - 1) },
+            FileBudget::FULL
+        );
     }
 }
