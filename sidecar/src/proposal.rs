@@ -33,6 +33,8 @@ mod queue;
 mod rate_limit;
 mod retry;
 mod spans;
+#[cfg(test)]
+mod tests;
 mod write_gate;
 
 use deadline::Deadline;
@@ -355,7 +357,7 @@ impl Proposer {
         let mut ordered = find_ordered();
         // Only new entries count, so a client can always fetch the outcome of a retried command.
         if ordered.is_none() {
-            *ticket = self.admit(&command, wait, deadline, proxied)?;
+            *ticket = self.admit(&command, wait, deadline, proxied, enrich.is_some())?;
         }
         let mut append_deadline = deadline;
         if let Some(ticket) = ticket.as_mut().filter(|ticket| ticket.is_queued()) {
@@ -412,7 +414,8 @@ impl Proposer {
                 }
                 let on_stream = proxied.on_stream.take();
                 let until = Deadline::new(deadline, proxied.has_default_wait);
-                let response = self.wait_until_applied(identity.id, position, until, on_stream).await?;
+                let response =
+                    self.wait_until_applied(identity.id, position, until, on_stream, ticket.as_mut()).await?;
                 self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
                 // Retries made here are tracked. The log's client retries silently, which can be inferred
@@ -433,6 +436,7 @@ impl Proposer {
         wait: Wait,
         deadline: Instant,
         proxied: &Proxied,
+        is_enriched: bool,
     ) -> Result<Option<Ticket>, Error> {
         // A write that would be refused anyway neither waits nor uses the quota.
         drop(self.begin_write()?);
@@ -444,9 +448,10 @@ impl Proposer {
         }
         self.quota.admit(command)?;
         match wait {
-            Wait::Applied(_) if overload.queue => {
-                self.queue.join(command, deadline, proxied.has_default_wait, proxied.uses_reserve).map(Some)
-            }
+            Wait::Applied(_) if overload.queue => self
+                .queue
+                .join(command, deadline, proxied.has_default_wait, is_enriched, proxied.uses_reserve)
+                .map(Some),
             Wait::Applied(_) if proxied.uses_reserve => Err(self.queue.refuse(Refusal::Full)),
             Wait::Applied(_) | Wait::Ordered(_) => Ok(None),
         }
@@ -497,7 +502,7 @@ impl Proposer {
         if !streams {
             on_stream = None;
         }
-        match self.wait_until_applied(id.to_owned(), position, deadline, on_stream).await {
+        match self.wait_until_applied(id.to_owned(), position, deadline, on_stream, None).await {
             Err(error @ Error::NotApplied { .. }) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -698,11 +703,12 @@ impl Proposer {
         position: Position,
         deadline: Deadline,
         on_stream: OnStream,
+        ticket: Option<&mut Ticket>,
     ) -> Result<ProposalResponse, Error> {
         let resolution = tokio::select! {
             biased;
             resolution = self.replica.resolved(position) => resolution,
-            () = self.wait_until_timeout(&id, position, deadline, on_stream) => {
+            () = self.wait_until_timeout(&id, position, deadline, on_stream, ticket) => {
                 return Err(Error::NotApplied { id, position, why: self.waiting_for() });
             }
             () = self.cancel_waits.cancelled() => {
@@ -752,6 +758,7 @@ impl Proposer {
         position: Position,
         deadline: Deadline,
         on_stream: OnStream,
+        ticket: Option<&mut Ticket>,
     ) {
         let passed = deadline.passed(position, &self.renewals);
         let Some(client) = on_stream else { return passed.await };
@@ -763,6 +770,9 @@ impl Proposer {
         let head = ProposalResponse { id: id.to_owned(), position, outcome: Some(head), duplicate: false };
         // Fails if the client has left.
         let _ = client.send(StreamedResponse { head, body: body.clone() });
+        if let Some(ticket) = ticket {
+            ticket.begin_response();
+        }
         if timeout(max_duration + DEFAULT_WAIT, body.succeeds()).await == Ok(true) {
             sleep(DEFAULT_WAIT).await; // for the outcome to be recorded
         }

@@ -116,6 +116,11 @@ impl Replica {
         self
     }
 
+    /// The maximum number of commands in a delivery.
+    pub(crate) fn max_batch(&self) -> usize {
+        self.apply_loop.pipeline.dispatcher.batch_limits().map_or(1, |limits| limits.max_commands)
+    }
+
     /// Applies the log until `stop` is canceled. A halted replica keeps serving its [`Handle`] until then.
     ///
     /// Waits for a delivery in flight at `stop`. The caller can bound that wait by dropping the future, which

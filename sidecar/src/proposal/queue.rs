@@ -38,7 +38,7 @@ pub(super) struct Queue(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    batch: usize,
+    max_batch: usize,
     replica: replica::Handle,
     metrics: Metrics,
     cancel_waits: CancellationToken,
@@ -50,6 +50,8 @@ struct State {
     waiters: HashMap<Id, oneshot::Sender<Verdict>>,
     /// The class's setting when the latest request arrived.
     concurrency: usize,
+    /// The largest delivery that the settings allowed then.
+    batch: usize,
     dispatched: Instant,
 }
 
@@ -86,9 +88,10 @@ impl Queue {
             policy: Policy::default(),
             waiters: HashMap::new(),
             concurrency: 1,
+            batch,
             dispatched: Instant::now(),
         };
-        Self(Arc::new(Shared { state: Mutex::new(state), batch, replica, metrics, cancel_waits }))
+        Self(Arc::new(Shared { state: Mutex::new(state), max_batch: batch, replica, metrics, cancel_waits }))
     }
 
     /// Takes a slot or a place in the queue. If the agent `is_full`, only an idle key is accepted.
@@ -97,18 +100,21 @@ impl Queue {
         command: &Command,
         deadline: Instant,
         has_default_wait: bool,
+        is_enriched: bool,
         is_full: bool,
     ) -> Result<Ticket, Error> {
         let (key, concurrency) = self.0.replica.log().key_and_concurrency(command);
+        let has_batches = self.0.max_batch > 1 && !self.0.replica.log().records_calls();
         let mut state = self.0.state.lock();
         state.concurrency = concurrency;
+        state.batch = if has_batches { self.0.max_batch } else { 1 };
         let capacity = self.capacity(&state);
         let now = Instant::now().into_std();
         if is_full && !state.policy.admits_idle_key(key, capacity, now) {
             state.policy.record_overflow(capacity, now);
             return Err(self.refuse(Refusal::Full));
         }
-        let request = Request { key, limit: deadline.into_std() - now, has_default_wait };
+        let request = Request { key, limit: deadline.into_std() - now, has_default_wait, is_enriched };
         let id = state.policy.arrive(request, capacity, now);
         let mut verdict = None;
         if state.policy.is_waiting(id) {
@@ -158,7 +164,7 @@ impl Queue {
         let deliveries = self.0.metrics.recent_deliveries();
         Capacity {
             delivery: deliveries.average(),
-            batch: self.0.batch,
+            batch: state.batch,
             concurrency: state.concurrency,
             is_working: deliveries.are_finishing(Instant::now()),
         }
@@ -250,18 +256,25 @@ impl Ticket {
         if is_paced && let Ok(result) = timeout(TARGET_DELAY, &mut enrichment).await {
             return result;
         }
-        self.queue.update(|state, _, _| state.policy.suspend(self.id));
+        self.queue.update(|state, _, _| state.policy.await_enrichment(self.id));
         enrichment.await
     }
 
     /// Takes a slot for the enriched command, which may have another key. It never waits, because its calls are paid for.
     pub(super) fn resume(&mut self, command: &Command) {
         (self.key, _) = self.queue.0.replica.log().key_and_concurrency(command);
-        self.queue.update(|state, capacity, now| state.policy.occupy(self.id, self.key, capacity, now));
+        self.queue
+            .update(|state, capacity, now| state.policy.end_enrichment(self.id, self.key, capacity, now));
     }
 
     pub(super) fn advance(&mut self, stage: Stage) {
         self.stage = stage;
+    }
+
+    /// Records that the response has begun to stream. Many clients disconnect at its last event, before the command is
+    /// resolved, and that is no sign of overload.
+    pub(super) fn begin_response(&mut self) {
+        self.ending = Some(Ending::Served);
     }
 
     /// Records that the client gets a response, which is the proposal's `error` if there is one.

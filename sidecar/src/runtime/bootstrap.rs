@@ -210,6 +210,7 @@ fn open_with(
     let settings = replica_config(agent, document, class, locations, live_config);
     let queues = wiring.queues.clone();
     let (replica, handle) = Replica::open_with(settings, log.clone(), traced.clone(), detector, wiring)?;
+    let replica = replica.with_batches(class.batch);
     traced.watch(handle.progress());
     features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
@@ -228,7 +229,7 @@ fn open_with(
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
         .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
-        .with_queue(features.overload.subscribe(), class.batch.map_or(1, |batch| batch.max_commands))
+        .with_queue(features.overload.subscribe(), replica.max_batch())
         .with_gate(features.write_gate.clone()),
         name,
         port: class.port,
@@ -236,7 +237,7 @@ fn open_with(
         replica: handle,
         barriers: barrier,
     });
-    Ok((replica.with_batches(class.batch), barriers))
+    Ok((replica, barriers))
 }
 
 /// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.

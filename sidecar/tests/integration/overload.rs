@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use decree_sidecar::proposal::MAX_PENDING;
 use decree_sidecar::runtime::fd_limit;
+use decree_wire::document::Mode;
+use decree_wire::settings::RECORDING_LEVEL;
 use serde_json::json;
 
 use crate::support::client::request;
 use crate::support::member::static_group;
 use crate::support::model::Model;
 use crate::wait::until;
-use fixture::{ASYNC, Client, Engine, WINDOW, assert_served, enable_keys};
+use fixture::{ASYNC, Client, Engine, RESULT, WINDOW, add_subscribed_class, assert_served, enable_keys};
 
 const GIVE_UP: (&str, &str) = ("prefer", "wait=1");
 /// More than the largest window of an application that has not responded yet.
@@ -67,7 +69,7 @@ fn overload_is_reported_until_it_is_over() {
 fn a_known_retry_bypasses_the_queue() {
     let engine = Engine::start();
     let _clients = congest(&engine, "hold");
-    let retry = engine.post("/hot", &[("ce-id", "3"), GIVE_UP], "hold");
+    let retry = engine.post("/hot", &[("ce-id", "1"), GIVE_UP], "hold");
     assert_eq!(retry.json()["type"], "urn:decree:problem:not-applied-in-time");
 }
 
@@ -107,6 +109,74 @@ fn a_slow_pod_does_not_throttle_the_others() {
     engine.apps[1].release();
     let _clients = congest(&engine, "hold");
     assert_served((0..2 * WINDOW).map(|_| Client::send(&engine.members.all[1], "/hot", None, "")));
+}
+
+#[test]
+fn a_slow_class_does_not_throttle_another() {
+    let engine = Engine::start_with(2, add_subscribed_class);
+    let slow = &engine.members.all[1];
+    engine.apps[0].release();
+    fd_limit::raise();
+    let waiting =
+        Vec::from_iter((0..CROWD).map(|_| Client::send_to(slow.api(), "/v1/commands", None, "hold")));
+    until("the slow class has a queue", || slow.status()["proposals"]["queued"].as_u64() > Some(0));
+    assert_served(engine.send(CROWD, "quick"));
+    assert_eq!(engine.metric("decree_overloaded"), 0);
+    engine.apps[1].release();
+    assert_served(waiting);
+}
+
+#[test]
+fn events_overtake_the_queue() {
+    let engine = Engine::start_with(2, add_subscribed_class);
+    fd_limit::raise();
+    let mut clients = engine.fill_window("hold");
+    clients.extend(engine.send(MAX_PENDING - WINDOW, "slow"));
+    engine.until_pending(MAX_PENDING);
+    for app in &engine.apps {
+        app.release();
+    }
+    until("the other class has events", || engine.apps[1].count(RESULT) > WINDOW);
+    assert!(engine.metric("decree_queue_length") > 0);
+}
+
+#[test]
+fn calls_are_recorded_while_the_queue_is_full() {
+    let model = Model::start();
+    let engine = Engine::start_with(2, |member| {
+        member.reconfigure(|document| {
+            document.classes[0].mode = Mode::Apply { path: "/".into() };
+            let settings = &mut static_group(document).settings;
+            settings.level = Some(RECORDING_LEVEL);
+            settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["model".into()];
+        });
+        member.extend("upstreams", json!([model.upstream("model", Duration::from_secs(300))]));
+    });
+    fd_limit::raise();
+    // The clients wait on the listener that the calls need.
+    let send = |body| Client::send_to(engine.member().api(), "/v1/commands", None, body);
+    let mut clients = Vec::from_iter((0..WINDOW).map(|_| send("call")));
+    engine.until_pending(WINDOW);
+    let crowd = MAX_PENDING - WINDOW;
+    clients.extend((0..crowd).map(|_| send("crowd")));
+    engine.until_pending(MAX_PENDING);
+    engine.apps[0].release();
+    assert_served(clients);
+    engine.apps[1].release();
+    until("the other pod has applied everything", || engine.apps[1].count("crowd") == crowd);
+    assert_eq!(model.calls().len(), WINDOW, "it got the recorded responses");
+}
+
+#[test]
+fn clients_that_disconnect_from_a_streamed_response_are_not_overload() {
+    let engine = Engine::start();
+    scope(|scope| {
+        for client in engine.send(12, "stream") {
+            scope.spawn(|| assert_served([client]));
+        }
+    });
+    assert!(engine.metric("decree_queue_wait_seconds_count") > 0);
+    assert_eq!(engine.member().trouble("Overloaded"), None);
 }
 
 #[test]
@@ -208,4 +278,32 @@ fn without_the_queue_every_request_is_ordered_at_once() {
     assert_eq!(engine.post("/hot", &[GIVE_UP], "late").status, 504);
     engine.apps[0].release();
     until("it is applied", || engine.apps[0].count("late") == 1);
+}
+
+#[test]
+fn the_window_allows_for_batches_only_if_the_replica_can_form_them() {
+    for (restart, recorded, status) in
+        [("Container", None, 504), ("Container", Some("model"), 429), ("Pod", None, 429)]
+    {
+        let engine = Engine::start_with(1, |member| {
+            member.environment.push(("DECREE_RESTART", restart.into()));
+            member.reconfigure(|document| {
+                document.classes[0].port = member.application.port();
+                document.classes[0].mode = Mode::Apply { path: "/".into() };
+                document.classes[0].batch = Some(Default::default());
+                let settings = &mut static_group(document).settings;
+                settings.level = Some(RECORDING_LEVEL);
+                settings.classes.get_mut("a").unwrap().extensions.recorded.extend(recorded.map(String::from));
+            });
+        });
+        engine.member().application.set_paused(true);
+        let api = engine.member().api();
+        let _clients = Vec::from_iter((0..WINDOW).map(|_| Client::send_to(api, "/v1/commands", None, "")));
+        engine.until_pending(WINDOW);
+        assert_eq!(
+            request(api, "POST", "/v1/commands", &[GIVE_UP], "").status,
+            status,
+            "{restart} {recorded:?}"
+        );
+    }
 }

@@ -12,6 +12,9 @@
 //!
 //! With keys, each key has its own window, and the number of keys with a slot is limited too. A few more slots are
 //! reserved for keys that have nothing outstanding.
+//!
+//! An enriched request reaches the log long after its turn. If it waited for a free slot, the application would be idle
+//! for that time. Without overload, its turn therefore comes earlier, by the time that enrichment takes.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -36,6 +39,8 @@ const MIN_DELIVERIES: f64 = 2.0;
 const MAX_WINDOW: f64 = 1024.0;
 /// The minimum number of slots that are reserved for idle keys.
 const MIN_RESERVED: usize = 4;
+/// An enrichment moves the average duration by its difference from it, divided by this.
+const SMOOTHING: u32 = 8;
 
 /// Identifies a request.
 pub(super) type Id = u64;
@@ -60,6 +65,7 @@ pub(super) struct Request<K> {
     pub(super) limit: Duration,
     /// The client has not said how long it waits.
     pub(super) has_default_wait: bool,
+    pub(super) is_enriched: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +88,8 @@ enum Stage {
     Slot,
     ReservedSlot,
     /// It has had its turn, and holds no slot.
+    Enriching,
+    /// Between two other stages. It is counted nowhere.
     Suspended,
 }
 
@@ -99,6 +107,7 @@ struct Entry<K> {
 struct KeyUsage {
     slots: usize,
     waiting: usize,
+    enriching: usize,
 }
 
 /// The slots and the queue of one pod. Call [`Self::dispatch`] after each change, and regularly while requests wait.
@@ -111,6 +120,9 @@ pub(super) struct Policy<K> {
     keys: HashMap<Option<K>, KeyUsage>,
     keys_with_slots: usize,
     reserved_slots: usize,
+    enriching: usize,
+    /// The average duration of an enrichment.
+    enrichment: Option<Duration>,
     /// The entries that are or were in the queue. An overload is over when there are none.
     delayed: usize,
     detector: Detector,
@@ -125,6 +137,8 @@ impl<K> Default for Policy<K> {
             keys: HashMap::new(),
             keys_with_slots: 0,
             reserved_slots: 0,
+            enriching: 0,
+            enrichment: None,
             delayed: 0,
             detector: Detector::default(),
         }
@@ -134,7 +148,7 @@ impl<K> Default for Policy<K> {
 impl<K: Copy + Eq + Hash> Policy<K> {
     /// Adds a request. It either has a slot at once, or [waits](Self::is_waiting).
     pub(super) fn arrive(&mut self, request: Request<K>, capacity: Capacity, now: Instant) -> Id {
-        let stage = self.first_stage(request.key, capacity, now);
+        let stage = self.first_stage(request.key, request.is_enriched, capacity, now);
         let id = self.next_id;
         self.next_id += 1;
         let was_queued = stage == Stage::Waiting;
@@ -148,7 +162,7 @@ impl<K: Copy + Eq + Hash> Policy<K> {
 
     /// Whether the key has nothing outstanding, and its next request would not have to wait.
     pub(super) fn admits_idle_key(&self, key: Option<K>, capacity: Capacity, now: Instant) -> bool {
-        !self.keys.contains_key(&key) && self.first_stage(key, capacity, now) != Stage::Waiting
+        !self.keys.contains_key(&key) && self.first_stage(key, false, capacity, now) != Stage::Waiting
     }
 
     /// Gives the free slots to the oldest requests that can use them. A shed request is removed.
@@ -158,7 +172,7 @@ impl<K: Copy + Eq + Hash> Policy<K> {
         while let Some(&id) = self.queue.get(index) {
             let Entry { request, arrived, .. } = self.entries[&id];
             let waited = now - arrived;
-            if self.load(request.key, capacity) >= self.window(waited, capacity, now) {
+            if !self.has_room(request.key, request.is_enriched, waited, capacity, now) {
                 if self.keys.len() == 1 {
                     break;
                 }
@@ -179,13 +193,27 @@ impl<K: Copy + Eq + Hash> Policy<K> {
         verdicts
     }
 
-    /// Frees the request's slot until [`Self::occupy`].
-    pub(super) fn suspend(&mut self, id: Id) {
+    /// Frees the request's slot until [`Self::end_enrichment`].
+    pub(super) fn await_enrichment(&mut self, id: Id) {
+        self.set_stage(id, Stage::Enriching);
+    }
+
+    /// Gives the enriched request a slot of its final `key` at once.
+    pub(super) fn end_enrichment(&mut self, id: Id, key: Option<K>, capacity: Capacity, now: Instant) {
+        if let Some(Entry { admitted: (since, _), .. }) = self.entries.get(&id) {
+            let elapsed = now - *since;
+            let average = self.enrichment.unwrap_or(elapsed);
+            self.enrichment = Some((average * (SMOOTHING - 1) + elapsed) / SMOOTHING);
+        }
+        self.occupy(id, key, capacity, now);
+    }
+
+    fn suspend(&mut self, id: Id) {
         self.set_stage(id, Stage::Suspended);
     }
 
     /// Gives the request a slot of `key`, whether or not one is free.
-    pub(super) fn occupy(&mut self, id: Id, key: Option<K>, capacity: Capacity, now: Instant) {
+    fn occupy(&mut self, id: Id, key: Option<K>, capacity: Capacity, now: Instant) {
         self.suspend(id);
         let load = self.load(key, capacity);
         if let Some(entry) = self.entries.get_mut(&id) {
@@ -249,17 +277,41 @@ impl<K: Copy + Eq + Hash> Policy<K> {
         self.detector.warns(now)
     }
 
-    fn first_stage(&self, key: Option<K>, capacity: Capacity, now: Instant) -> Stage {
+    fn first_stage(&self, key: Option<K>, is_enriched: bool, capacity: Capacity, now: Instant) -> Stage {
         let usage = self.keys.get(&key).copied().unwrap_or_default();
         if usage.waiting > 0 {
             Stage::Waiting
-        } else if self.load(key, capacity) < self.window(Duration::ZERO, capacity, now) {
+        } else if self.has_room(key, is_enriched, Duration::ZERO, capacity, now) {
             Stage::Slot
         } else if usage.slots == 0 && self.reserved_slots < capacity.concurrency.max(MIN_RESERVED) {
             Stage::ReservedSlot
         } else {
             Stage::Waiting
         }
+    }
+
+    fn has_room(
+        &self,
+        key: Option<K>,
+        is_enriched: bool,
+        waited: Duration,
+        capacity: Capacity,
+        now: Instant,
+    ) -> bool {
+        let mut window = self.window(waited, capacity, now);
+        if is_enriched && !self.is_overloaded(now) {
+            window += self.progress_during_enrichment(key, capacity);
+        }
+        self.load(key, capacity) < window
+    }
+
+    /// By how much the key's load will fall while a new request is enriched. Earlier enrichments end meanwhile.
+    fn progress_during_enrichment(&self, key: Option<K>, capacity: Capacity) -> f64 {
+        let applied =
+            self.enrichment.unwrap_or_default().div_duration_f64(capacity.delivery) * capacity.batch as f64;
+        let of_key = self.keys.get(&key).map_or(0, |usage| usage.enriching);
+        let arriving = of_key.max(self.enriching / capacity.concurrency);
+        (applied.min(MAX_WINDOW) - arriving as f64).max(0.0)
     }
 
     /// The number of this pod's commands that run one after another before a new command with this key can start.
@@ -295,6 +347,7 @@ impl<K: Copy + Eq + Hash> Policy<K> {
         let usage = self.keys.entry(key).or_default();
         self.keys_with_slots -= usize::from(usage.slots > 0);
         self.reserved_slots -= usize::from(previous == Stage::ReservedSlot);
+        self.enriching -= usize::from(previous == Stage::Enriching);
         match previous {
             Stage::Waiting => {
                 usage.waiting -= 1;
@@ -303,6 +356,7 @@ impl<K: Copy + Eq + Hash> Policy<K> {
                 }
             }
             Stage::Slot | Stage::ReservedSlot => usage.slots -= 1,
+            Stage::Enriching => usage.enriching -= 1,
             Stage::Suspended => {}
         }
         match stage {
@@ -311,10 +365,12 @@ impl<K: Copy + Eq + Hash> Policy<K> {
                 self.queue.push_back(id);
             }
             Stage::Slot | Stage::ReservedSlot => usage.slots += 1,
+            Stage::Enriching => usage.enriching += 1,
             Stage::Suspended => {}
         }
         self.keys_with_slots += usize::from(usage.slots > 0);
         self.reserved_slots += usize::from(stage == Stage::ReservedSlot);
+        self.enriching += usize::from(stage == Stage::Enriching);
         if *usage == KeyUsage::default() {
             self.keys.remove(&key);
         }

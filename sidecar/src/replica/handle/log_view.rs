@@ -33,6 +33,11 @@ impl LogView<'_> {
         self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())
     }
 
+    /// Whether the class records calls at the replica's position. Each command is then delivered alone.
+    pub(crate) fn records_calls(&self) -> bool {
+        self.settings().is_some_and(|settings| !settings.class.extensions.recorded.is_empty())
+    }
+
     /// The key of a command, and how many commands may overlap, by the settings at the replica's position.
     pub(crate) fn key_and_concurrency(&self, command: &Command) -> (Option<Key>, usize) {
         let settings = self.settings();

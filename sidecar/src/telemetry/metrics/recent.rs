@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The average before the first delivery.
-const ASSUMED_DURATION: Duration = Duration::from_millis(25);
+/// The average before the first delivery. A fast application soon corrects it, but a slow one would have to apply
+/// everything that a lower value had let into the log.
+const ASSUMED_DURATION: Duration = Duration::from_millis(250);
 /// A delivery moves the average by its difference from it, divided by this.
 const SMOOTHING: u32 = 8;
 /// The shortest gap between deliveries that counts as a pause.

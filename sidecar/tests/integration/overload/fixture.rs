@@ -7,12 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::State;
-use decree_wire::document::{Document, Mode, Reads, Rule};
+use decree_wire::document::{Class, Document, Mode, Reads, Rule};
 use decree_wire::group::Durability;
 use decree_wire::key::{Concurrency, KeyRule, KeySource};
-use decree_wire::settings::CONCURRENCY_LEVEL;
+use decree_wire::settings::{CONCURRENCY_LEVEL, ClassSettings, SUBSCRIPTIONS_LEVEL};
+use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use serde_json::json;
 
 use crate::support::client::{TestResponse, request};
 use crate::support::member::{Member, Members, static_group};
@@ -20,7 +23,9 @@ use crate::support::web::Server;
 use crate::wait::{WAIT_TIMEOUT, until};
 
 /// The commands of one key that a sidecar orders before it has measured a delivery.
-pub(super) const WINDOW: usize = 20;
+pub(super) const WINDOW: usize = 2;
+/// The body of every response, and so of every event.
+pub(super) const RESULT: &str = "result";
 pub(super) const ASYNC: (&str, &str) = ("prefer", "respond-async");
 
 pub(super) struct Engine {
@@ -45,10 +50,11 @@ impl App {
     }
 }
 
-/// `hold` and `propose` wait for [`App::release`], and the latter then proposes a command. `slow` takes a while.
-async fn apply(State(app): State<Arc<App>>, body: String) {
+/// `hold`, `propose` and `call` wait for [`App::release`]. The last two then propose a command, or call the model.
+/// `slow` takes a while before its response, and `stream` after the response's first part.
+async fn apply(State(app): State<Arc<App>>, body: String) -> Body {
     app.received.lock().push(body.clone());
-    while matches!(body.as_str(), "hold" | "propose") && !app.is_released.load(SeqCst) {
+    while matches!(body.as_str(), "hold" | "propose" | "call") && !app.is_released.load(SeqCst) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     if body == "slow" {
@@ -56,6 +62,29 @@ async fn apply(State(app): State<Arc<App>>, body: String) {
     } else if body == "propose" {
         let propose = move || request(app.api, "POST", "/v1/commands", &[ASYNC, ("ce-id", "nested")], "");
         assert_eq!(tokio::task::spawn_blocking(propose).await.unwrap().status, 202);
+    } else if body == "call" {
+        let call = move || request(app.api, "POST", "/v1/upstreams/model/score", &[], "");
+        assert_eq!(tokio::task::spawn_blocking(call).await.unwrap().status, 200);
+    } else if body == "stream" {
+        let end = stream::once(tokio::time::sleep(Duration::from_millis(200))).map(|()| "\n");
+        return Body::from_stream(stream::iter([RESULT]).chain(end).map(Ok::<_, std::io::Error>));
+    }
+    RESULT.into()
+}
+
+/// Puts the second member in the class `b`, which receives the commands and the events of the first.
+pub(super) fn add_subscribed_class(member: &mut Member) {
+    member.reconfigure(|document| {
+        let mode = Mode::Apply { path: "/".into() };
+        document.classes.push(Class { name: "b".into(), mode, ..document.classes[0].clone() });
+        let settings = &mut static_group(document).settings;
+        settings.level = Some(SUBSCRIPTIONS_LEVEL);
+        settings.classes.insert("b".into(), ClassSettings::default());
+        settings.classes.get_mut("a").unwrap().extensions.subscriptions =
+            serde_json::from_value(json!({"learn": {"class": "b"}})).unwrap();
+    });
+    if member.pod.ends_with('1') {
+        member.environment.push(("DECREE_CLASS", "b".into()));
     }
 }
 
@@ -72,7 +101,11 @@ pub(super) struct Client(TcpStream);
 
 impl Client {
     pub(super) fn send(to: &Member, path: &str, id: Option<&str>, body: &str) -> Self {
-        let mut stream = TcpStream::connect(to.proxy()).unwrap();
+        Self::send_to(to.proxy(), path, id, body)
+    }
+
+    pub(super) fn send_to(listener: SocketAddr, path: &str, id: Option<&str>, body: &str) -> Self {
+        let mut stream = TcpStream::connect(listener).unwrap();
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let id = id.map(|id| format!("ce-id: {id}\r\n")).unwrap_or_default();
         let head = format!("POST {path} HTTP/1.1\r\nhost: a\r\nprefer: wait=300\r\n{id}");
@@ -94,11 +127,11 @@ impl Engine {
         Self::start_with(1, |_| {})
     }
 
-    pub(super) fn start_with(count: usize, prepare: impl Fn(&Member)) -> Self {
-        let members = Members::fixed(count, Durability::Quorum, |_| {});
+    pub(super) fn start_with(count: usize, prepare: impl Fn(&mut Member)) -> Self {
+        let mut members = Members::fixed(count, Durability::Quorum, |_| {});
         let mut apps = Vec::new();
         let mut servers = Vec::new();
-        for member in &members.all {
+        for member in &mut members.all {
             let app =
                 Arc::new(App { received: Mutex::default(), is_released: false.into(), api: member.api() });
             let server = Server::start(Router::new().fallback(apply).with_state(app.clone()));

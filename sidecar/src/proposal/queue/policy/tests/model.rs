@@ -149,7 +149,12 @@ impl Run<'_> {
                 continue;
             }
             let limit = Duration::from_millis(client.wait.unwrap_or(DEFAULT_WAIT));
-            let request = Request { key: client.key, limit, has_default_wait: client.wait.is_none() };
+            let request = Request {
+                key: client.key,
+                limit,
+                has_default_wait: client.wait.is_none(),
+                is_enriched: false,
+            };
             let id = pod.arrive(request, capacity, now);
             self.pending.insert((client.pod, id), client);
             if pod.is_waiting(id) {

@@ -1,0 +1,118 @@
+//! The queue in front of a real replica, on paused time.
+
+use async_trait::async_trait;
+use decree_wire::control::Control;
+use decree_wire::probe::Restart;
+use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use futures::future::join_all;
+
+use super::*;
+use crate::app::instance::scripted::ScriptedDetector;
+use crate::app::scripted::{ScriptedApp, ScriptedResponse};
+use crate::log::memory::MemoryLog;
+use crate::replica::{Config, Replica};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs `test` with an application that is known to take `delivery` for each command.
+async fn with_proposer(delivery: Duration, test: impl AsyncFnOnce(&Proposer)) {
+    let engine = EngineName { namespace: "shop".into(), name: "chat".into() };
+    let settings = Settings {
+        engine: engine.clone(),
+        cluster: "c".into(),
+        version: None,
+        level: None,
+        totals: None,
+        events: None,
+        dedup: Dedup::default(),
+        classes: [("a".to_owned(), ClassSettings::default())].into(),
+    };
+    let log = Arc::new(MemoryLog::new());
+    log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
+    let state = tempfile::tempdir().unwrap();
+    let config = Config {
+        engine: engine.clone(),
+        cluster: watch::channel("c".into()).1,
+        class: "a".into(),
+        version: 1,
+        replicates: false,
+        restart: Restart::Container,
+        pod: String::new(),
+        state: state.path().to_owned(),
+        expected: watch::channel(log.incarnation().await.ok()).1,
+        skips: watch::channel(Default::default()).1,
+    };
+    let app = Arc::new(ScriptedApp::default());
+    app.then(vec![ScriptedResponse::Late(200, delivery); MAX_PENDING]);
+    let (replica, handle) =
+        Replica::open(config, log.clone(), app, Arc::new(ScriptedDetector::new(1))).unwrap();
+    let metrics = Metrics::default();
+    metrics.record_delivery(delivery, delivery);
+    let proposer = Proposer::new(engine, 1, log, handle, metrics, CancellationToken::new());
+    tokio::select! {
+        ended = Box::pin(replica.run(CancellationToken::new())) => panic!("the replica ended: {ended:?}"),
+        () = Box::pin(test(&proposer)) => {}
+    }
+}
+
+async fn propose(
+    proposer: &Proposer,
+    has_default_wait: bool,
+    enrich: Option<&mut dyn Enrich<Error = Infallible>>,
+) -> Result<ProposalResponse, Error> {
+    let proxied = &mut Proxied { has_default_wait, ..Proxied::default() };
+    let wait = Wait::Applied(DEFAULT_WAIT);
+    let result =
+        Box::pin(proposer.propose_up_to(MAX_PAYLOAD, Command::default(), wait, proxied, enrich)).await;
+    result.map_err(|Failure::Proposal(error)| error)
+}
+
+#[tokio::test(start_paused = true)]
+async fn recorded_calls_extend_only_the_default_wait_of_a_queued_request() {
+    with_proposer(60 * SECOND, async |proposer| {
+        let turns = join_all((0..4).map(|_| propose(proposer, true, None)));
+        let exact = async {
+            sleep(5 * SECOND).await;
+            let refused = propose(proposer, false, None).await;
+            assert!(matches!(refused, Err(Error::Busy { .. })), "{refused:?}");
+            assert_eq!(proposer.queued(), 2, "these have outlasted the default wait");
+        };
+        let calls = async {
+            for _ in 0..24 {
+                sleep(10 * SECOND).await;
+                proposer.renewals.record(proposer.next());
+            }
+        };
+        let (turns, (), ()) = tokio::join!(turns, exact, calls);
+        assert!(turns.iter().all(Result::is_ok), "{turns:?}");
+    })
+    .await;
+}
+
+struct SlowModel;
+
+#[async_trait]
+impl Enrich for SlowModel {
+    type Error = Infallible;
+
+    async fn enrich(&mut self, _: &mut Command) -> Result<(), Infallible> {
+        sleep(2 * SECOND).await;
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_of_enriched_requests_drains_below_the_capacity() {
+    with_proposer(SECOND / 4, async |proposer| {
+        let burst = join_all((0..12).map(|_| propose(proposer, true, None)));
+        let steady = join_all((1..=200_u32).map(|n| async move {
+            sleep(n * Duration::from_millis(320)).await;
+            let started = Instant::now();
+            propose(proposer, true, Some(&mut SlowModel)).await.unwrap();
+            started.elapsed()
+        }));
+        let (_, waits) = tokio::join!(burst, steady);
+        assert!(waits[0] > 3 * SECOND && waits[180..].iter().all(|wait| *wait < 3 * SECOND), "{waits:?}");
+    })
+    .await;
+}
