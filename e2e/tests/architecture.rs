@@ -37,7 +37,7 @@ const CRATES: [(&str, &str, &[&str]); 15] = [
     ),
     ("decree-simulation", "e2e/simulation", &["decree-wire", "decree-operator", "decree-sidecar"]),
     ("decree-start", "e2e/start", &[]),
-    ("decree-bench", "e2e/benches/support", &["decree-wire", "decree-e2e"]),
+    ("decree-bench", "e2e/benches/support", &["decree-wire", "decree-kafka", "decree-e2e"]),
     (
         "decree-e2e",
         "e2e",

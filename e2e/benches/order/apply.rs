@@ -10,11 +10,11 @@ use bytes::Bytes;
 use decree_bench::http::HttpConnection;
 use decree_bench::numbers::ms;
 use decree_bench::receiver::{self, Arrivals, Busy};
+use decree_bench::topic_agents::{Agent, Engine};
 use decree_e2e::util::usage::Usage;
 use rdkafka::producer::FutureProducer;
 use tokio::sync::mpsc;
 
-use crate::agent::{Agent, Engine};
 use crate::kafka_baseline;
 use crate::load::{PAYLOAD, Row, Tally, offer};
 

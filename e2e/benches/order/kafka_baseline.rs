@@ -46,8 +46,8 @@ pub(crate) fn produce(producer: FutureProducer, topic: &str, mut work: mpsc::Rec
     });
 }
 
-/// Consumes the topic from the start until the process exits, and records arrival times.
-pub(crate) fn consume(brokers: &str, topic: &str) -> Result<Arrivals> {
+/// A consumer with default settings, which starts after the log's settings entry.
+pub(crate) fn consumer(brokers: &str, topic: &str) -> Result<StreamConsumer> {
     let consumer: StreamConsumer = ClientConfig::new()
         .set("bootstrap.servers", brokers)
         .set("group.id", "bench")
@@ -55,8 +55,14 @@ pub(crate) fn consume(brokers: &str, topic: &str) -> Result<Arrivals> {
         .create()
         .context("create a consumer")?;
     let mut partitions = TopicPartitionList::new();
-    partitions.add_partition_offset(topic, 0, Offset::Beginning)?;
+    partitions.add_partition_offset(topic, 0, Offset::Offset(1))?;
     consumer.assign(&partitions)?;
+    Ok(consumer)
+}
+
+/// Consumes the topic until the process exits, and records arrival times.
+pub(crate) fn consume(brokers: &str, topic: &str) -> Result<Arrivals> {
+    let consumer = consumer(brokers, topic)?;
     let arrivals = Arrivals::default();
     let shared = arrivals.clone();
     tokio::spawn(async move {

@@ -7,14 +7,16 @@
 //! consumers, and shows sidecar memory and CPU. Pass `-- --seconds 3` for shorter measurements, or `--
 //! --sidecar PATH` for another binary.
 //!
+//! `-- --limit` measures the highest rate that three agents sustain instead, beside three plain consumers.
 //! `-- --pulsar` measures ordering on Pulsar instead.
 //! `-- --beside 768797b,b4f0fd5` prints only the first table, with a row for each build.
 
-mod agent;
 mod apply;
 mod http_baseline;
 mod kafka_baseline;
+mod limit;
 mod load;
+mod plain_consumer;
 mod propose;
 mod pulsar;
 
@@ -51,6 +53,12 @@ struct Arguments {
     report: Report,
     #[command(flatten)]
     builds: BuildArguments,
+    /// Measure only the highest rate that three agents sustain
+    #[arg(long, conflicts_with = "pulsar")]
+    limit: bool,
+    /// Use these Kafka brokers instead of starting three. The benchmark leaves its topics there
+    #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "pulsar")]
+    brokers: Option<String>,
     /// Measure only ordering on Pulsar
     #[arg(long, conflicts_with = "beside")]
     pulsar: bool,
@@ -67,19 +75,20 @@ fn main() -> Result<()> {
     let progress = Progress::new();
     // Compile before the brokers start competing for CPU.
     let builds = arguments.builds.resolve(&TestCluster::named(CLUSTER_NAME)?, &progress)?;
+    if let Some(brokers) = &arguments.brokers {
+        return measure(brokers, &builds, &arguments);
+    }
     let cluster = TestCluster::brokers_up(CLUSTER_NAME, &progress)?;
-    let measured = measure(&cluster, &builds, &arguments, &progress);
+    let measured = measure_in(&cluster, &builds, &arguments, &progress);
     measured.and(cluster.down())
 }
 
-fn measure(
+fn measure_in(
     cluster: &TestCluster,
     builds: &[Build],
     arguments: &Arguments,
     progress: &Progress,
 ) -> Result<()> {
-    let sidecar = builds[0].program.as_path();
-    let seconds = Duration::from_secs(arguments.seconds);
     if arguments.pulsar {
         // The Kafka brokers would compete for CPU.
         (1..=BROKERS).try_for_each(|broker| cluster.kill_broker(broker))?;
@@ -88,12 +97,17 @@ fn measure(
     }
     // Enter the network namespace first, so that the runtime's threads inherit it.
     cluster.enter()?;
+    measure(&cluster.kafka_bootstrap(), builds, arguments)
+}
+
+fn measure(brokers: &str, builds: &[Build], arguments: &Arguments) -> Result<()> {
+    let sidecar = builds[0].program.as_path();
+    let seconds = Duration::from_secs(arguments.seconds);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .context("runtime")?;
-    let brokers = cluster.kafka_bootstrap();
     let rates = Rates {
         report: arguments.report.clone(),
         duration: seconds,
@@ -105,10 +119,13 @@ fn measure(
         if arguments.pulsar {
             return pulsar::run(&rates, sidecar, warm_up).await;
         }
-        propose::run(&rates, &brokers, builds, warm_up).await?;
+        if arguments.limit {
+            return limit::run(&rates, brokers, builds, warm_up).await;
+        }
+        propose::run(&rates, brokers, builds, warm_up).await?;
         if builds.len() > 1 {
             return Ok(());
         }
-        apply::run(&brokers, sidecar, seconds).await
+        apply::run(brokers, sidecar, seconds).await
     })
 }

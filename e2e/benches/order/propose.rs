@@ -5,8 +5,8 @@ use decree_bench::builds::Build;
 use decree_bench::clients::Load;
 use decree_bench::rates::Rates;
 use decree_bench::receiver::{self, Busy};
+use decree_bench::topic_agents::{Agent, Engine};
 
-use crate::agent::{Agent, Engine};
 use crate::{http_baseline, kafka_baseline};
 
 const BASELINE: &str = "Minimal server";

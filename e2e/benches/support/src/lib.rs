@@ -21,3 +21,4 @@ pub mod results;
 pub mod rounds;
 pub mod server;
 pub mod sidecars;
+pub mod topic_agents;

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::Result;
@@ -18,7 +19,10 @@ use serde::de::IgnoredAny;
 use tokio::net::TcpListener;
 use tokio::sync::RwLock;
 
-const BATCH: &str = "application/cloudevents-batch+json";
+use crate::server;
+
+/// The media type of a batch.
+pub const BATCH: &str = "application/cloudevents-batch+json";
 
 /// Arrival time per command number.
 pub type Arrivals = Arc<Mutex<Vec<Option<Instant>>>>;
@@ -51,6 +55,19 @@ pub async fn start_on(port: u16, busy: Busy) -> Result<(SocketAddr, Arrivals)> {
     Ok((address, arrivals))
 }
 
+/// Like [`start`], but only counts the commands, including those in batches.
+pub async fn start_counting(applied: Arc<AtomicUsize>) -> Result<SocketAddr> {
+    let handler = move |request| {
+        let applied = Arc::clone(&applied);
+        async move {
+            let (commands, response) = apply(request).await;
+            applied.fetch_add(commands, Ordering::Relaxed);
+            Ok(response)
+        }
+    };
+    server::start(handler).await
+}
+
 async fn handle(
     request: Request<Incoming>,
     arrivals: &Arrivals,
@@ -58,18 +75,24 @@ async fn handle(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let now = Instant::now();
     let id = request.headers().get("ce-id").and_then(|id| id.to_str().ok()?.parse::<usize>().ok());
-    let is_batch = request.headers().get(CONTENT_TYPE).is_some_and(|media| media == BATCH);
-    let body = request.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
+    let (_, response) = apply(request).await;
     if let Some(id) = id {
         record_arrival(arrivals, id, now);
     }
     drop(busy.read().await);
+    Ok(response)
+}
+
+/// Returns the number of commands in the request, and the response.
+async fn apply(request: Request<Incoming>) -> (usize, Response<Full<Bytes>>) {
+    let is_batch = request.headers().get(CONTENT_TYPE).is_some_and(|media| media == BATCH);
+    let body = request.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
     if !is_batch {
-        return Ok(Response::new(Full::from("ok")));
+        return (1, Response::new(Full::from("ok")));
     }
     let events: Vec<IgnoredAny> = serde_json::from_slice(&body).unwrap_or_default();
     let outcomes = vec![r#"{"status":200,"data":"ok"}"#; events.len()].join(",");
-    Ok(Response::new(Full::from(format!("[{outcomes}]"))))
+    (events.len(), Response::new(Full::from(format!("[{outcomes}]"))))
 }
 
 /// Records the arrival of command `id`.

@@ -173,11 +173,12 @@ impl Group {
         self.endpoints.iter().find(|endpoints| endpoints.number == number).map(|endpoints| endpoints.api)
     }
 
-    fn apis(&self) -> Vec<SocketAddr> {
+    /// The local APIs, leader first.
+    pub fn apis(&self) -> Vec<SocketAddr> {
         self.endpoints.iter().map(|endpoints| endpoints.api).collect()
     }
 
-    fn pids(&self) -> Vec<u32> {
+    pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
 }

@@ -9,15 +9,14 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use decree_bench::clients::{Load, Sample};
-use decree_bench::http::HttpConnection;
-use decree_bench::ports::free_address;
-use decree_e2e::cluster::pulsar::{ADMIN_URL, SERVICE_URL};
 use decree_kafka::{Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings};
-use decree_pulsar::{LogTopic, Retention};
 use decree_wire::control::Control;
 use decree_wire::record::{Record, encode_control};
 use serde_json::{Value, json};
+
+use crate::clients::{Load, Sample};
+use crate::http::HttpConnection;
+use crate::ports::free_address;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Name of the log file in the sidecar's directory.
@@ -25,28 +24,37 @@ const LOG: &str = "log";
 
 /// An engine's topics, created as the operator would create them.
 #[derive(Debug)]
-pub(crate) struct Engine {
-    pub(crate) topic: String,
+pub struct Engine {
+    pub topic: String,
     /// The backend's part of the sidecar configuration.
     backend: Value,
     /// Whether its agents deliver commands in batches.
-    pub(crate) has_batches: bool,
+    pub has_batches: bool,
+    /// Whether requests wait before the log.
+    pub has_queue: bool,
 }
 
 impl Engine {
-    pub(crate) async fn create(brokers: &str, name: &str) -> Result<Self> {
+    pub async fn create(brokers: &str, name: &str) -> Result<Self> {
+        Self::create_with(brokers, name, |_| {}).await
+    }
+
+    /// Lets `edit` change the log's settings. The topics have a replica for each of the `brokers`, up to three.
+    pub async fn create_with(brokers: &str, name: &str, edit: impl FnOnce(&mut Value)) -> Result<Self> {
+        let replicas = brokers.split(',').count().min(3);
+        let in_sync = replicas.min(2).to_string();
         let topic = format!("bench.{name}.{}", uuid::Uuid::now_v7().simple());
         let connection = Connection::plain(brokers.split(','), "bench");
         let admin = Admin::open(&connection, Duration::from_secs(10))?;
         let config = BTreeMap::from(
-            [("message.timestamp.type", "LogAppendTime"), ("min.insync.replicas", "2")]
+            [("message.timestamp.type", "LogAppendTime"), ("min.insync.replicas", in_sync.as_str())]
                 .map(|(key, value)| (key.to_owned(), value.to_owned())),
         );
         for suffix in ["", ".heartbeats"] {
-            let new = NewTopic { partitions: 1, replication: 3, config: config.clone() };
+            let new = NewTopic { partitions: 1, replication: replicas.try_into()?, config: config.clone() };
             admin.create_topic(&format!("{topic}{suffix}"), &new).await?;
         }
-        let record = settings()?;
+        let record = settings(edit)?;
         let headers = record.headers.into_iter().map(|(name, value)| Header { name, value }).collect();
         let record = NewRecord { value: record.value, headers, ..NewRecord::default() };
         let producer = Producer::open(&connection, &ProducerSettings::default())?;
@@ -64,23 +72,12 @@ impl Engine {
                 "heartbeats": format!("{topic}.heartbeats"),
             },
         });
-        Ok(Self { topic, backend, has_batches: false })
+        Ok(Self::existing(topic, backend))
     }
 
-    /// An engine on the test cluster's Pulsar.
-    pub(crate) async fn on_pulsar(name: &str) -> Result<Self> {
-        let topic = format!("persistent://public/default/{name}");
-        let connection = decree_pulsar::Connection { service_url: SERVICE_URL.into(), ca: None, token: None };
-        decree_pulsar::Admin::new(ADMIN_URL, &connection)
-            .await?
-            .provision(&topic, Retention::Unlimited)
-            .await?;
-        let id = LogTopic::start(&connection, &topic).await?.id;
-        decree_pulsar::Producer::new(connection, topic.clone()).send(settings()?).await?;
-        let heartbeats = format!("{topic}.heartbeats");
-        let pulsar =
-            json!({"serviceUrl": SERVICE_URL, "topic": topic, "topicId": id, "heartbeats": heartbeats});
-        Ok(Self { topic, backend: json!({"pulsar": pulsar}), has_batches: false })
+    /// An engine whose `topic` already has its settings.
+    pub fn existing(topic: String, backend: Value) -> Self {
+        Self { topic, backend, has_batches: false, has_queue: true }
     }
 
     fn config(&self, application: SocketAddr) -> Value {
@@ -98,27 +95,31 @@ impl Engine {
         if self.has_batches {
             config["classes"][0]["batch"] = json!({});
         }
+        if !self.has_queue {
+            config["overload"] = json!({"queue": false});
+        }
         config
     }
 }
 
-/// The log's settings entry.
-fn settings() -> Result<Record> {
-    let settings = serde_json::from_value(json!({
+/// The log's settings entry, as changed by `edit`.
+pub fn settings(edit: impl FnOnce(&mut Value)) -> Result<Record> {
+    let mut settings = json!({
         "engine": {"namespace": "bench", "name": "bench"},
         "cluster": "bench",
         "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},
         "classes": {"bench": {"digest": "Outcome", "maxAttempts": 8}},
-    }))?;
-    Ok(encode_control(&Control::Settings(settings))?)
+    });
+    edit(&mut settings);
+    Ok(encode_control(&Control::Settings(serde_json::from_value(settings)?))?)
 }
 
 /// A sidecar process, killed on drop.
 #[derive(Debug)]
-pub(crate) struct Agent {
+pub struct Agent {
     child: Child,
     directory: tempfile::TempDir,
-    pub(crate) api: SocketAddr,
+    pub api: SocketAddr,
     health: SocketAddr,
 }
 
@@ -131,12 +132,7 @@ impl Drop for Agent {
 
 impl Agent {
     /// Starts a sidecar for the application at `application`, and waits until it is ready.
-    pub(crate) async fn start(
-        engine: &Engine,
-        sidecar: &Path,
-        name: &str,
-        application: SocketAddr,
-    ) -> Result<Self> {
+    pub async fn start(engine: &Engine, sidecar: &Path, name: &str, application: SocketAddr) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         for name in ["document", "state", "run"] {
             std::fs::create_dir(directory.path().join(name))?;
@@ -146,6 +142,8 @@ impl Agent {
         let addresses = [free_address()?, free_address()?, free_address()?];
         let mut command = Command::new(sidecar);
         command.env_clear().env("DECREE_POD", name).env("DECREE_CLASS", "bench").env("DECREE_LOG", "warn");
+        // Otherwise a batch has only one command.
+        command.env("DECREE_RESTART", "Container");
         command.stdout(File::create(directory.path().join(LOG))?);
         for flag in ["document", "state", "run"] {
             command.arg(format!("--{flag}")).arg(directory.path().join(flag));
@@ -159,12 +157,12 @@ impl Agent {
         Ok(agent)
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Orders commands while the replica applies as many as it can.
-    pub(crate) async fn order(&self, load: Load) -> Result<Sample> {
+    pub async fn order(&self, load: Load) -> Result<Sample> {
         let sample = load.propose(&[self.api], &[self.pid()], 202).await?;
         sample.settle(&[self.api]).await
     }
