@@ -125,7 +125,8 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
                 expected.is_some() && is_response_at(&world, position, &outcome.body)
             }
             Resolution::Duplicate { of, outcome: Some(outcome) } => {
-                expected.is_none() && is_response_at(&world, *of, &outcome.body)
+                let is_restored = world.damage[class].is_stored_outcome(*of, &outcome.body);
+                expected.is_none() && (is_restored || is_response_at(&world, *of, &outcome.body))
             }
             Resolution::Duplicate { .. } | Resolution::Skipped { .. } => expected.is_none(),
             // A restore moves the replica past its waiters.

@@ -27,6 +27,8 @@ pub(crate) struct Defect {
     pub(crate) discarded_at: Option<Duration>,
     /// Other pods may restore it, because a resync has chosen it, or a snapshot was taken before it was disputed.
     pub(crate) is_adopted: bool,
+    /// The last snapshot that has its outcomes but not its state, and whose votes covered neither.
+    pub(crate) outcomes_stored_at: Option<Position>,
 }
 
 impl Defect {
@@ -115,6 +117,12 @@ impl Damage {
         let defect =
             self.cause_of(pod, cause, data, time).ok_or("its application never gave that response")?;
         if defect.could_speak_at(time) { Ok(defect) } else { Err("it is disputed") }
+    }
+
+    /// Whether a snapshot has the wrong response `body` among the outcomes with which it answers retries.
+    pub(crate) fn is_stored_outcome(&self, position: Position, body: &Bytes) -> bool {
+        let mut causes = self.responses.get(&(position, body.clone())).into_iter().flatten();
+        causes.any(|id| self.defects[*id].outcomes_stored_at >= Some(position))
     }
 
     pub(crate) fn has_adopted_defect(&self) -> bool {

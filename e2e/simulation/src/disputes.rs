@@ -130,7 +130,14 @@ pub(crate) fn check_snapshot(world: &mut World, snapshot: &StoredSnapshot) {
     let votes = damage.statements.get(&(Subject::Vote, *position));
     let votes = votes.map(Vec::as_slice).unwrap_or_default();
     let own = votes.iter().rfind(|vote| vote.agent == *agent);
-    let Some(id) = exported.or(own.and_then(|vote| vote.defect)) else { return };
+    let Some(id) = exported.or(own.and_then(|vote| vote.defect)) else {
+        if let Some(&held) = damage.held.get(agent)
+            && damage.defects[held].contradicted_at.is_none_or(|at| at > *position)
+        {
+            damage.defects[held].outcomes_stored_at = Some(*position);
+        }
+        return;
+    };
     let defect = &mut damage.defects[id];
     if std::mem::replace(&mut defect.is_adopted, true) {
         return;
