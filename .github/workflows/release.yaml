@@ -62,7 +62,11 @@ jobs:
           persist-credentials: false
       - name: Build the image and check that it starts
         run: |
-          docker build --file "$PART/Containerfile" --tag "$IMAGE" \
+          options=()
+          if [ "$PART" = sidecar ]; then
+            options=(--build-arg PGO=true)
+          fi
+          docker build --file "$PART/Containerfile" --tag "$IMAGE" "${options[@]}" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
             --label "org.opencontainers.image.revision=$GITHUB_SHA" .
           docker run --rm "$IMAGE" --help

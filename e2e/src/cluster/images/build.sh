@@ -1,6 +1,7 @@
 #!/bin/sh
 # build.sh PROGRAM PROFILE: compiles decree-operator or decree-sidecar in a Containerfile, and puts it in /built.
 # Both images share the cache mount /cache, so the second one and every later build compile only what differs.
+# With PGO=true in the environment, the sidecar is compiled with profile-guided optimization.
 set -eu
 program=$1
 profile=$2
@@ -17,7 +18,13 @@ if [ "$profile" = dist ]; then
 else
     set -- --package decree-operator --package decree-sidecar
 fi
-cargo build --locked --profile "$profile" --target-dir /cache/target --bin "$program" "$@"
+set -- cargo build --locked --profile "$profile" --target-dir /cache/target --bin "$program" "$@"
 
 [ "$profile" = dev ] && profile=debug
-install -D "/cache/target/$profile/$program" "/built/$program"
+binary=/cache/target/$profile/$program
+if [ "${PGO:-false}" = true ]; then
+    sh sidecar/pgo/build.sh "$binary" "$@"
+else
+    "$@"
+fi
+install -D "$binary" "/built/$program"
