@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use decree_crds::{ConsensusGroup, DecisionEngine, DecisionEngineSpec};
-use decree_operator::model::validate::{schedule_warnings, subscription_warning, validate};
+use decree_operator::model::validate::{
+    enrichment_warnings, schedule_warnings, subscription_warning, validate,
+};
 use kube::core::{CustomResourceExt, ObjectMeta};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -106,6 +108,7 @@ pub(crate) fn warnings(spec: &DecisionEngineSpec) -> Vec<String> {
             .extend(found.map(|text| format!("spec.schedules[{}].request.method: {text}", schedule.name)));
     }
     warnings.extend(subscription_warning(spec));
+    warnings.extend(enrichment_warnings(spec));
     for subscription in &spec.subscriptions {
         let found = subscription.from.methods.iter().filter_map(|name| method::warning(name));
         warnings.extend(

@@ -26,7 +26,7 @@ mod snapshots;
 mod subscriptions;
 
 pub use schedules::schedule_warnings;
-pub use subscriptions::subscription_warning;
+pub use subscriptions::{enrichment_warnings, subscription_warning};
 
 /// Kafka's maximum topic name length.
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
@@ -387,6 +387,25 @@ subscriptions:
         ] {
             let message = validate(&object(&SUBSCRIBED.replace(right, wrong))).unwrap_err().message;
             assert!(message.contains(expected), "{expected} in {message}");
+        }
+    }
+
+    #[test]
+    fn a_subscription_gets_a_warning_only_if_its_events_reach_an_enrichment() {
+        let rule = "{methods: [POST], pathPrefix: /}";
+        for (old, new, expected) in [
+            (rule, rule, None),
+            (rule, "{methods: [post], pathPrefix: /, ENRICH}", Some("[teach]")),
+            (rule, "{methods: [POST], pathPrefix: /*, ENRICH}", Some("[teach]")),
+            (rule, "{methods: [PUT], pathPrefix: /, ENRICH}", None),
+            (rule, "{methods: [POST], pathPrefix: /pay, ENRICH}", None),
+            (rule, "{methods: [POST], pathPrefix: /model}, {methods: [POST], pathPrefix: /, ENRICH}", None),
+            ("{path: /}", "{path: /, ENRICH}", Some("[learn]")),
+        ] {
+            let new = new.replace("ENRICH", "enrich: [{into: /risk, upstream: bank}]");
+            let text = enrichment_warnings(&object(&SUBSCRIBED.replace(old, &new)).spec).concat();
+            let is_named = |name: &str| text.contains(name) && text.contains("/risk");
+            assert!(expected.map_or(text.is_empty(), is_named), "{new}: {text}");
         }
     }
 

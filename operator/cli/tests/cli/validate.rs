@@ -196,3 +196,12 @@ fn a_valid_engine_shows_its_warnings_and_next_due_times() {
         assert!(out.contains(expected), "{expected}: {out}");
     }
 }
+
+#[test]
+fn a_subscription_to_an_enriching_rule_is_valid_with_a_warning() {
+    let engine = ENGINE.replace("pathPrefix: /", "pathPrefix: /, enrich: [{into: /id, generate: UUID}]");
+    let subscription = "{name: again, from: {class: credit, pathPrefix: /a}, to: {class: credit, path: /b}}";
+    let (code, out, error) = validate(format!("{engine}  subscriptions: [{subscription}]"));
+    assert_eq!(code, 0, "{out}{error}");
+    assert!(out.contains("warning: spec.subscriptions[again]") && out.contains("recorded calls"), "{out}");
+}

@@ -30,7 +30,7 @@ pub use super::observed::agents;
 use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
 use crate::model::spec::Engine;
-use crate::model::validate::schedule_warnings;
+use crate::model::validate::{enrichment_warnings, schedule_warnings};
 use crate::remediation::detector::heartbeats::HeartbeatSettings;
 
 /// Plans one round for an engine whose workloads are unknown.
@@ -58,7 +58,8 @@ pub(super) fn plan_with_rollouts(
     plan.follow = heartbeat_settings(engine, &log);
     report_credentials(fetched, &mut plan);
     plan.alerts.extend(import::pending(fetched));
-    plan.alerts.extend(suspect_schedules(fetched));
+    plan.alerts.extend(spec_alert("ScheduleSuspect", schedule_warnings(&fetched.object.spec), "; "));
+    plan.alerts.extend(spec_alert("EnrichSkipped", enrichment_warnings(&fetched.object.spec), " "));
     plan.alerts.extend_from_slice(&rollouts.alerts);
     secret::plan(engine, fetched, backend.as_ref(), log, &locations, rollouts, &mut plan);
     services::plan(engine, fetched, &mut plan);
@@ -66,11 +67,11 @@ pub(super) fn plan_with_rollouts(
     plan
 }
 
-fn suspect_schedules(fetched: &Fetched) -> Option<Alert> {
+/// Reports the first of the warnings that `decree validate` also prints.
+fn spec_alert(reason: &'static str, mut warnings: Vec<String>, separator: &str) -> Option<Alert> {
     const MAX_SHOWN: usize = 5;
-    let mut warnings = schedule_warnings(&fetched.object.spec);
     warnings.truncate(MAX_SHOWN);
-    (!warnings.is_empty()).then(|| Alert { reason: "ScheduleSuspect", message: warnings.join("; ") })
+    (!warnings.is_empty()).then(|| Alert { reason, message: warnings.join(separator) })
 }
 
 fn heartbeat_settings(engine: &Engine, log: &LogPlan) -> Option<HeartbeatSettings> {
@@ -181,6 +182,22 @@ mod tests {
             }
         }
         fetched
+    }
+
+    #[test]
+    fn events_that_skip_an_enrichment_are_reported_until_the_spec_changes() {
+        let spec = json!({
+            "agents": [{"class": "a", "app": {"port": 80}, "apply": {"path": "/", "enrich": [{"into": "/risk"}]}}],
+            "subscriptions": [{"name": "score", "from": {"class": "b"}, "to": {"class": "a"}}],
+        });
+        let mut state = fetched(None);
+        state.object.spec = serde_json::from_value(spec).unwrap();
+        let is_reported = |state: &Fetched| {
+            plan(&example(), state).alerts.iter().any(|alert| alert.reason == "EnrichSkipped")
+        };
+        assert!(is_reported(&state));
+        state.object.spec.subscriptions.clear();
+        assert!(!is_reported(&state));
     }
 
     #[test]

@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 
 use decree_crds::engine::DecisionEngineSpec;
+use decree_crds::engine::agents::Agent;
+use decree_crds::engine::enrich::Enrichment;
 use decree_crds::engine::subscriptions::{Source, Subscription};
+use decree_wire::pattern::may_match;
 use decree_wire::subscription::{self as wire, MAX_HOPS};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::model::conditions::{ValidationErrors, format_names};
+use crate::model::rules;
 use crate::model::spec::Class;
 
 const DEFAULT_MAX_BACKLOG: u64 = 1_000_000;
@@ -117,4 +121,38 @@ pub fn subscription_warning(spec: &DecisionEngineSpec) -> Option<String> {
              hops. Set from.types or from.pathPrefix."
         )
     })
+}
+
+/// Warns of each subscription whose events arrive where a client's request would be enriched.
+///
+/// An event is never enriched, so the application would take the sender's value for the enriched one.
+#[must_use]
+pub fn enrichment_warnings(spec: &DecisionEngineSpec) -> Vec<String> {
+    let warning = |Subscription { name, to, .. }: &Subscription| {
+        let class = to.class.as_ref()?;
+        let agent = spec.agents.iter().find(|agent| agent.class == *class)?;
+        let skipped = enrichments_at(agent, to.path.as_deref())?;
+        let fields = format_names(skipped.iter().map(|enrichment| enrichment.into.as_str()));
+        (!skipped.is_empty()).then(|| {
+            format!(
+                "spec.subscriptions[{name}]: its events skip the enrich of class {class}, so they arrive with whatever \
+                 the sender put in {fields}. Let the application get such values through recorded calls instead \
+                 (docs/how-to/upstreams.md#record-calls)."
+            )
+        })
+    };
+    spec.subscriptions.iter().filter_map(warning).collect()
+}
+
+/// What a class adds to a client's command, or to its `POST` to `target`.
+fn enrichments_at<'a>(agent: &'a Agent, target: Option<&str>) -> Option<&'a [Enrichment]> {
+    if let Some(apply) = &agent.apply {
+        return Some(&apply.enrich);
+    }
+    let path = target?.split('?').next()?;
+    let first = agent.replicate.as_ref()?.rules.iter().find(|source| {
+        let rule = rules::rule(source);
+        rule.methods.iter().any(|method| method == "POST") && may_match(&rule.path_prefix, path)
+    })?;
+    Some(&first.enrich)
 }

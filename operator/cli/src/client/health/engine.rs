@@ -15,7 +15,7 @@ use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, group_conditions, recovery_offer, refusal_code};
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 47] = [
+const WARNINGS: &[&str] = &[
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -27,11 +27,13 @@ const WARNINGS: [&str; 47] = [
     "Deleting",
     "DrainsBlocked",
     "DurabilityFixed",
+    "EnrichSkipped",
     "GeneratorOutdated",
     "HandlerOverdue",
     "HandoverFailed",
     "ImportPending",
     "IsolationMissing",
+    "LimiterNotRestored",
     "LogEphemeral",
     "OtherDisruptionBudget",
     "Overloaded",
