@@ -325,6 +325,8 @@ pub mod reason {
     pub const NOT_DETERMINISTIC: &str = "NotDeterministic";
     /// A replay or a restored snapshot lacks a write that the log records as successful.
     pub const HISTORY_MISMATCH: &str = "HistoryMismatch";
+    /// A snapshot lacked a rate limiter's counters, so an agent needed a newer one.
+    pub const LIMITER_NOT_RESTORED: &str = "LimiterNotRestored";
     /// A streamed response to a command reached a time limit.
     pub const STREAM_STOPPED: &str = "StreamStopped";
     /// The application's state changed although it received no command.
@@ -351,6 +353,12 @@ pub mod reason {
     pub const VOLUME_NEARLY_FULL: &str = "VolumeNearlyFull";
     /// The log volume is so full that proposals are rejected.
     pub const VOLUME_FULL: &str = "VolumeFull";
+    /// Log time is ahead of the agent's clock.
+    pub const LOG_TIME_AHEAD: &str = "LogTimeAhead";
+    /// The clocks of a group's members differ.
+    pub const CLOCK_SKEW: &str = "ClockSkew";
+    /// A member of a group has lost entries that it acknowledged, as after a restore of its disk.
+    pub const STALE_DISK: &str = "StaleDisk";
     /// The brokers reject requests.
     pub const KAFKA_REFUSES: &str = "KafkaRefuses";
     /// Redis is unreachable or rejects requests.
@@ -384,6 +392,8 @@ pub mod reason {
     /// Snapshots or state checks are [further apart](crate::pacing) than configured. This is a report to the operator,
     /// not a problem.
     pub const PACED: &str = "Paced";
+    /// The message names the node's processor. This is a report to the operator, not a problem.
+    pub const PROCESSOR: &str = "Processor";
     /// The S3 server does not enforce conditional writes, so the log is never sealed.
     pub const CONDITIONAL_WRITES_UNSUPPORTED: &str = "ConditionalWritesUnsupported";
     /// The group cannot copy its log to S3, or cannot consume its seal.

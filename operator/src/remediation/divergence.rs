@@ -1,6 +1,6 @@
 //! Selects the diverged agents to rebuild for `app.onDivergence: Rebuild`, and says how to clear a divergence. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use decree_crds::engine::agents::Agent;
 use decree_crds::{DecisionEngine, labels};
@@ -10,7 +10,7 @@ use decree_wire::position::EngineName;
 use super::detector::digests::Agreement;
 use super::detector::suspect::{AgentView, Liveness, View};
 use super::evict::Cause;
-use crate::model::conditions::Alert;
+use crate::model::conditions::{Alert, format_names};
 use crate::model::resync;
 use crate::model::spec::{Class, Engine};
 use crate::model::validate::digest_generation;
@@ -43,6 +43,7 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
             format!("The annotation {key} is ignored. Set it to a whole number greater than its last value.");
         alerts.push(Alert { reason: "ResetRefused", message });
     }
+    alerts.extend(engine.classes.iter().filter_map(|class| differing_processors(&class.name, view)));
     alerts.extend(engine.classes.iter().filter_map(|class| wrong_key(class, view)));
     alerts.extend(object.spec.agents.iter().filter_map(|agent| without_majority(&engine.name, agent, view)));
     let reasons = [reason::STATE_CHANGED, reason::NOT_DETERMINISTIC, reason::DISPUTED];
@@ -79,6 +80,38 @@ fn without_majority(
         format!("To keep one pod's state, run `decree resync {name} -n {namespace} --from POD`.")
     });
     Some(Alert { reason: "Diverged", message: format!("No majority of class {class} agrees. {remedy}") })
+}
+
+/// Names the processors of a class that differs between its agents, or from its own past, if they can be the cause.
+fn differing_processors(class: &str, view: &View) -> Option<Alert> {
+    let agents = || view.agents.values().filter(|agent| agent.class == class && agent.is_active());
+    let mut processors: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for agent in agents() {
+        let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
+        if let Some(report) = troubles.find(|trouble| trouble.reason == reason::PROCESSOR) {
+            processors.entry(&report.message).or_default().insert(&agent.pod);
+        }
+    }
+    let can_be_cause = match view.agreement.get(class) {
+        // If two pods with the same processor differ, the cause is another one.
+        Some(Agreement::Diverged { groups, .. }) => processors.values().all(|pods| {
+            groups.iter().filter(|(_, group)| group.iter().any(|pod| pods.contains(pod.as_str()))).count()
+                <= 1
+        }),
+        _ => agents().any(|agent| reports(agent, &[reason::NOT_DETERMINISTIC])),
+    };
+    if processors.len() < 2 || !can_be_cause {
+        return None;
+    }
+    let listed: Vec<String> =
+        processors.into_iter().map(|(name, pods)| format!("{name} ({})", format_names(pods))).collect();
+    let message = format!(
+        "The pods of class {class} run on different processors: {}. That can change the last digits of a model's \
+         scores. If those differ, keep the pods on one kind of node with node affinity, or run the model once through \
+         enrich.",
+        format_names(listed.iter().map(String::as_str))
+    );
+    Some(Alert { reason: "Diverged", message })
 }
 
 /// Suggests the likely cause if a class with keys differs between its agents, or from its own past.

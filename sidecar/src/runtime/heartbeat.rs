@@ -13,6 +13,8 @@ use crate::agent::Agent;
 use crate::agent::shutdown::Phase;
 use crate::backend::heartbeat::Publish;
 
+mod processor;
+
 /// Timeout for the final heartbeat at shutdown.
 const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -91,12 +93,14 @@ pub async fn run(
     mut publisher: watch::Receiver<Option<std::sync::Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) {
+    let processor = processor::report();
     let mut sequence = 0;
     loop {
         let current = publisher.borrow_and_update().clone();
         let interval = Duration::from_millis(agent.document().map_or(1000, |document| document.heartbeat_ms));
         if let Some(current) = current {
-            let message = Heartbeat { isolated: current.is_isolated(), ..heartbeat(&agent, sequence) };
+            let mut message = Heartbeat { isolated: current.is_isolated(), ..heartbeat(&agent, sequence) };
+            message.troubles.extend(processor.clone());
             let publishing = timeout(interval.max(Duration::from_secs(3)), current.publish(&message));
             let result = tokio::select! {
                 biased;

@@ -89,7 +89,7 @@ impl AgentView {
     #[must_use]
     pub fn halted(&self) -> Option<Option<&Trouble>> {
         let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.state == State::Halted)?;
-        Some(heartbeat.troubles.first())
+        Some(heartbeat.troubles.iter().find(|trouble| trouble.reason != reason::PROCESSOR))
     }
 
     pub(crate) fn rollout(&self) -> Option<&RolloutReport> {
@@ -397,7 +397,7 @@ impl Detector {
                 .is_some_and(|since| now.saturating_duration_since(*since) >= MIN_TROUBLE_DURATION)
         };
         let troubles = heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let reports = [reason::WRITES_STOPPED, reason::PACED];
+        let reports = [reason::WRITES_STOPPED, reason::PACED, reason::PROCESSOR];
         let problems = troubles.filter(|trouble| !reports.contains(&trouble.reason.as_str()));
         let persistent = problems.filter(has_persisted).cloned().collect();
         let ExpectedPod { pod, class, .. } = agent.expected.clone();

@@ -187,3 +187,31 @@ fn a_resync_clears_the_divergence() {
     class.record_heartbeat("a", |heartbeat| heartbeat.rollout = serde_json::from_value(report).unwrap());
     assert_eq!(class.found(), None);
 }
+
+#[test]
+fn processors_are_named_only_while_the_pods_differ_where_their_processors_do() {
+    let object: DecisionEngine = serde_yaml::from_str("{metadata: {}, spec: {agents: []}}").unwrap();
+    let mut class = Class::new();
+    let mut generation = 0;
+    let mut named = |processors: [&str; 3], hashes: [&str; 3]| {
+        generation += 1;
+        for (index, uid) in ["a", "b", "c"].into_iter().enumerate() {
+            class.record_heartbeat(uid, |heartbeat| {
+                heartbeat.comparison.generation = generation;
+                heartbeat.digest = Some(Digest { position: Position(7), hash: hashes[index].into() });
+                heartbeat.troubles =
+                    vec![Trouble { reason: reason::PROCESSOR.into(), message: processors[index].into() }];
+            });
+        }
+        let later = class.0.view(class.1 + Duration::from_secs(3600));
+        assert!(later.agents.values().all(|agent| agent.lasting.is_empty()), "a processor is no problem");
+        let alerts = advice(&example(), &object, &class.0.view(class.1));
+        alerts.into_iter().map(|alert| alert.message).find(|message| message.contains("processors"))
+    };
+    let mixed = ["Xeon", "EPYC", "Xeon"];
+    let message = named(mixed, ["x", "y", "x"]).unwrap();
+    assert!(message.contains("EPYC (b), Xeon (a, c)") && message.contains("node affinity"), "{message}");
+    assert_eq!(named(mixed, ["x", "x", "x"]), None);
+    assert_eq!(named(mixed, ["x", "x", "y"]), None);
+    assert_eq!(named(["Xeon"; 3], ["x", "y", "x"]), None);
+}
