@@ -1,6 +1,7 @@
 //! The JSON body of `/status` and `GET /v1/status`.
 
 use decree_wire::comparison::StateHash;
+use decree_wire::delivery::format_time;
 use decree_wire::document::features::Quota;
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, SkipFacts, State, Trouble};
 use decree_wire::member::Role;
@@ -68,6 +69,8 @@ pub struct Status {
     rollout: Option<RolloutReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     without_key: Vec<WithoutKey>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchecked_credentials: Vec<String>,
     #[serde(skip_serializing_if = "SkipFacts::is_empty")]
     skip: SkipFacts,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -101,6 +104,9 @@ struct Group {
     published: Option<u64>,
     /// Leader only: the number of proposals ingested from the proposals topic since the group was created.
     ingested: Option<u64>,
+    /// When the certificate in `group.identity` expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_expires: Option<String>,
 }
 
 /// A member of the group. `matched` and `seen_ms` are known only on the leader.
@@ -242,6 +248,10 @@ pub fn status(agent: &Agent) -> Status {
         subscriptions: agent.features().subscription_reports(),
         rollout: agent.features().handover.report(),
         without_key: without_key(agent),
+        unchecked_credentials: agent
+            .features()
+            .traffic
+            .unchecked_credentials(&agent.features().proxy_extensions()),
     }
 }
 
@@ -261,6 +271,7 @@ fn group(local: &LocalMember) -> Group {
     let member = local.disk().id();
     let incarnation = local.genesis().map(|genesis| genesis.incarnation.clone());
     let first = local.disk().store().first();
+    let certificate_expires = local.certificate().map(|validity| format_time(validity.not_after));
     let Some(view) = local.log().map(|log| log.view()) else {
         let role = Role::Outside;
         let members = Vec::new();
@@ -277,6 +288,7 @@ fn group(local: &LocalMember) -> Group {
             members,
             published,
             ingested,
+            certificate_expires,
         };
     };
     let View { role, leader, term, committed, members, mirrored, .. } = view;
@@ -290,7 +302,19 @@ fn group(local: &LocalMember) -> Group {
         seen_ms: progress.seen.and_then(|age| u64::try_from(age.as_millis()).ok()),
     };
     let members = members.into_iter().map(to_status).collect();
-    Group { member, incarnation, first, role, leader, term, committed, members, published, ingested }
+    Group {
+        member,
+        incarnation,
+        first,
+        role,
+        leader,
+        term,
+        committed,
+        members,
+        published,
+        ingested,
+        certificate_expires,
+    }
 }
 
 fn replica(progress: Progress, finished_early: Vec<Position>, uncompared_files: Vec<String>) -> Replica {

@@ -1,6 +1,7 @@
 //! What the proxy has learned from clients' requests: writes that no rule matches, requests that were denied without
 //! their credentials, forms that are ordered as a precaution, and values that were enriched with a default.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub(crate) struct Traffic {
     unreplicated: Counter,
     warning: Mutex<Option<Warning>>,
     denial: Mutex<Option<Denial>>,
+    /// The names of credential headers that nothing has checked. Without `authorize`, there are at most two.
+    unchecked: Mutex<BTreeSet<String>>,
     /// When a form first needed the rules in the log's settings.
     rules_needed: OnceLock<Instant>,
     defaults: Family<[(&'static str, String); 1], Counter>,
@@ -122,6 +125,19 @@ impl Traffic {
             .as_ref()
             .filter(|denial| denial.time.elapsed() < WARNING_TTL)
             .map(|denial| denial.trouble.clone())
+    }
+
+    /// Records that neither the sidecar nor the application has checked the `dropped` headers of a command.
+    ///
+    /// That is no warning, because the application may not need them. But it may also have denied the command with
+    /// status 200, as GraphQL servers do.
+    pub(crate) fn record_unchecked(&self, dropped: Vec<String>) {
+        self.unchecked.lock().extend(dropped);
+    }
+
+    /// Those of the recorded headers that the current settings do not store.
+    pub(crate) fn unchecked_credentials(&self, settings: &ProxyExtensions) -> Vec<String> {
+        self.unchecked.lock().iter().filter(|name| !settings.stores(name)).cloned().collect()
     }
 
     /// Locks the denial, and forgets it if one of its headers is now stored.

@@ -4,12 +4,26 @@
 pub(super) fn explain(message: &str) -> Option<(&str, String)> {
     let (what, advice) = message.rsplit_once(" If ")?;
     let names = advice.split_once("storeHeaders: [")?.1.split_once(']')?.0;
-    let flag = |name: &str| match name {
+    Some((what, names.split(", ").map(flag).collect::<Vec<_>>().join(" ")))
+}
+
+/// Names a header that was removed from a command whose status showed no denial.
+///
+/// The flag is within the sentence, so that the corrected command line stores no credential without need.
+pub(super) fn explain_unchecked(name: &str) -> String {
+    format!(
+        "the application did not receive a command's {name} header, because credentials stay out of the log. If it \
+         checks that header, pass {}. It may deny such commands even with status 200, as GraphQL servers do.",
+        flag(name)
+    )
+}
+
+fn flag(name: &str) -> String {
+    match name {
         "cookie" => "--store-header Cookie".to_owned(),
         "authorization" => "--store-header Authorization".to_owned(),
         name => format!("--store-header '{}'", name.replace('\'', r"'\''")),
-    };
-    Some((what, names.split(", ").map(flag).collect::<Vec<_>>().join(" ")))
+    }
 }
 
 #[cfg(test)]

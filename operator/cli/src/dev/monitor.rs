@@ -54,7 +54,7 @@ pub(super) async fn run(
     let mut listed = (Vec::new(), Vec::new());
     let mut has_started = false;
     let mut awaited_settings = if state.is_new { None } else { settings };
-    let mut advised_flags = BTreeSet::new();
+    let mut reported_credentials = BTreeSet::new();
     let mut hook_reported = vec![false; classes.len()];
     let mut keyless: Vec<_> = classes.iter().map(|_| keyless::Reporter::default()).collect();
     loop {
@@ -95,7 +95,7 @@ pub(super) async fn run(
             class.filter(&mut statuses[first..first + class.agents.len()]);
             first += class.agents.len();
         }
-        report_dropped_credentials(&statuses, &mut advised_flags);
+        report_dropped_credentials(&statuses, &mut reported_credentials);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(agent, &status.clone().unwrap_or_default(), state, has_started);
         }
@@ -226,12 +226,17 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
 }
 
 /// Reports each set of dropped headers once, whichever agents have seen it.
-fn report_dropped_credentials(statuses: &Statuses, advised_flags: &mut BTreeSet<String>) {
+fn report_dropped_credentials(statuses: &Statuses, reported: &mut BTreeSet<String>) {
+    for name in statuses.iter().flatten().flat_map(|status| &status.unchecked_credentials) {
+        if reported.insert(name.clone()) {
+            announce(&credentials::explain_unchecked(name));
+        }
+    }
     let troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
     for trouble in troubles.filter(|trouble| trouble.reason == reason::CREDENTIALS_DROPPED) {
         let (what, flags) = credentials::explain(&trouble.message)
             .unwrap_or((&trouble.message, "--store-header NAME".into()));
-        if advised_flags.insert(flags.clone()) {
+        if reported.insert(flags.clone()) {
             announce(&format!(
                 "{}: {what} To store them in the log, run decree dev again with:\n  {flags}",
                 trouble.reason

@@ -117,8 +117,8 @@ impl Proxy {
         let mut response = self.propose(engine, &parts, command, buffered, enricher, limit).await?;
         let status = response.status();
         // With `authorize`, the application is not meant to get cookies, so a mere suspicion is not reported.
-        let may_need_cookie =
-            settings.authorize.is_none() && jwt.is_none() && dropped.iter().any(|name| name == "cookie");
+        let is_unchecked = settings.authorize.is_none() && jwt.is_none();
+        let may_need_cookie = is_unchecked && dropped.iter().any(|name| name == "cookie");
         let is_denied = denial::is_explicit(status)
             || may_need_cookie && denial::suggests_missing_cookie(&parts.headers, status, response.headers());
         if is_denied && !dropped.is_empty() {
@@ -135,6 +135,8 @@ impl Proxy {
             {
                 response.headers_mut().insert(DROPPED_HEADERS, names);
             }
+        } else if is_unchecked && !dropped.is_empty() {
+            self.agent.features().traffic.record_unchecked(dropped);
         }
         Ok(response)
     }

@@ -38,6 +38,16 @@ fn a_denial_names_the_dropped_credentials_until_they_are_stored() {
 }
 
 #[test]
+fn credentials_that_are_dropped_without_a_denial_are_listed_until_they_are_stored() {
+    let proxied = Proxied::start(Router::new().fallback(|| async { "errors" }), &json!({}));
+    assert_eq!(proxied.post("/w", &[ALICE], "").status, 200);
+    assert_eq!(proxied.member().status()["uncheckedCredentials"], json!(["cookie"]));
+    assert_eq!(proxied.member().trouble("CredentialsDropped"), None);
+    proxied.member().extend("proxies", json!({"a": {"storeHeaders": ["Cookie"]}}));
+    until("the list is empty", || proxied.member().status()["uncheckedCredentials"].is_null());
+}
+
+#[test]
 fn a_redirect_to_the_login_counts_as_a_denial_only_if_a_cookie_was_dropped() {
     let to_login = || async { (StatusCode::FOUND, [("location", "/login")]) };
     let proxied = Proxied::start(Router::new().fallback(to_login), &json!({}));

@@ -41,6 +41,9 @@ pub(crate) struct Status {
     pub(crate) rollout: Option<RolloutReport>,
     #[serde(rename = "withoutKey")]
     pub(crate) without_key: Vec<WithoutKey>,
+    /// The headers that were removed from commands whose status showed no denial.
+    #[serde(rename = "uncheckedCredentials")]
+    pub(crate) unchecked_credentials: Vec<String>,
 }
 
 /// The commands that had no key for one reason, under one rule.
