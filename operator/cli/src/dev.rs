@@ -33,6 +33,7 @@ mod correction;
 mod credentials;
 mod defaults;
 pub(crate) mod deployed;
+mod exit_check;
 mod filtered;
 mod front;
 mod generator;
@@ -224,6 +225,9 @@ async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
         tokio::select! {
             () = handover::save_final_snapshots(&classes) => {}
             () = canceled => {}
+        }
+        if !options.check_replay {
+            classes.iter().for_each(exit_check::request_at_stop);
         }
         checked
     };

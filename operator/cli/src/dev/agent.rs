@@ -70,6 +70,12 @@ pub(super) struct Agent {
     /// The position of the snapshot that the application was restored from.
     #[serde(skip)]
     pub(super) restored: Rc<Cell<Option<u64>>>,
+    /// Makes the supervisor compare the files before and after it next stops the application, which must be idle.
+    #[serde(skip)]
+    pub(super) checks_exit: Cell<bool>,
+    /// Such a comparison has found a difference.
+    #[serde(skip)]
+    pub(super) saved_at_exit: Cell<bool>,
     /// Why the application must not be started again, which would replay the log.
     #[serde(skip)]
     pub(super) replay_refusal: OnceCell<String>,
@@ -110,6 +116,8 @@ impl Agent {
                 reorders: Cell::new(false),
                 restore_before: Cell::default(),
                 restored: Rc::default(),
+                checks_exit: Cell::new(false),
+                saved_at_exit: Cell::new(false),
                 replay_refusal: OnceCell::new(),
                 socket_dir: sockets.join(&name),
                 root: state.agent_dir(&name),
@@ -150,6 +158,11 @@ impl Agent {
     /// The sidecar's Unix socket.
     pub(super) fn socket(&self) -> PathBuf {
         self.socket_dir.join(Path::new(decree_wire::pod::path::SOCKET).file_name().unwrap_or_default())
+    }
+
+    /// Where the Python hook lists the SQLite databases that the application opens, each followed by a zero byte.
+    pub(super) fn database_list(&self) -> PathBuf {
+        self.socket_dir.join("databases")
     }
 
     pub(super) fn config_dir(&self) -> PathBuf {

@@ -14,6 +14,7 @@ use super::agent::Duty;
 use super::class::{Class, Statuses, latest_report};
 use super::configuration::Configuration;
 use super::console::announce;
+use super::exit_check;
 use super::state::StateDir;
 use crate::client::sidecar::status::Status;
 use crate::util::signals::Reloads;
@@ -88,9 +89,12 @@ impl Rollouts<'_> {
         let is_running =
             candidate.duty.replace(Duty::Copy) == Duty::Candidate && candidate.failure.take().is_none();
         let others = (0..class.agents.len()).filter(|index| *index != first);
+        let mut is_exit_checked = false;
         for (count, index) in std::iter::once(first).chain(others).enumerate() {
             let duty = duty_after(class, count);
             if index != first || !is_running {
+                // One copy is enough, and clients wait while its files are read.
+                is_exit_checked = is_exit_checked || exit_check::request_if_retired(class, index);
                 Box::pin(replace(self.classes, class, index, duty, revision)).await;
             }
             let ready = |all: &Statuses| all[index].as_ref()?.ready.then_some(());

@@ -18,7 +18,7 @@ use super::agent::{Agent, Duty};
 use super::configuration::Launch;
 use super::process::{self, Process, TERMINATION_GRACE};
 use super::state::remove_dir;
-use super::{console, hook, ports};
+use super::{console, exit_check, hook, ports};
 use crate::client::sidecar::{Connection, status_code};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -142,12 +142,17 @@ impl<'a> Supervisor<'a> {
             let started = Instant::now();
             let mut command = self.application_command();
             command.envs(variables.iter().cloned());
+            command.env("DECREE_DATABASE_LIST", self.agent.database_list());
             let mut application = Process::spawn(&mut command, name, str::to_owned)?;
             self.agent.application_pid.set(application.id());
             let cause = pod.run_until_cancelled(self.watch(&mut application)).await;
             self.agent.application_pid.set(None);
             self.agent.is_starting.set(true);
-            application.stop(if cause.is_none() { TERMINATION_GRACE } else { Duration::ZERO }).await;
+            if self.agent.checks_exit.take() && cause.is_none() && self.launch.has_volume {
+                Box::pin(exit_check::stop_and_compare(application, self.agent, self.launch)).await;
+            } else {
+                application.stop(if cause.is_none() { TERMINATION_GRACE } else { Duration::ZERO }).await;
+            }
             let Some(cause) = cause.transpose()? else { break };
             if let Some(exit) = self.exit {
                 exit.get_or_init(|| cause);

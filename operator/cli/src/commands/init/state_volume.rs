@@ -66,6 +66,11 @@ pub(super) fn set_user(input: &mut Input, application: &Application, notes: &mut
 /// Replaces the claim behind the class's `snapshot.volume` with a claim template. `engine` is the engine's spec.
 pub(super) fn convert(input: &mut Input, engine: &Value, notes: &mut Vec<String>) {
     let Some(name) = engine["agents"][0]["snapshot"]["volume"]["name"].as_str() else { return };
+    notes.push(format!(
+        "The application must write each change to volume {name} before it responds. A restore or a handover loses \
+         what it saves on a timer or at SIGTERM, and a cluster cannot detect that in time. Test it with `decree dev \
+         --state-in-dir --check-replay`."
+    ));
     if has_claim_template(&input.workload, name) {
         notes.push(format!(
             "The sidecar refuses claims of template {name} that hold files from before Decree. Export the files as in \

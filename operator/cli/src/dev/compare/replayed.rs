@@ -145,10 +145,18 @@ impl Check<'_> {
         fresh.restore_before.set(Some(position));
         self.configuration.set_wanted(class.launch, slice::from_ref(fresh), revision)?;
         let old_pid = fresh.sidecar_pid.get();
+        fresh.saved_at_exit.set(false);
+        fresh.checks_exit.set(true);
         fresh.replace.notify_one();
         let new_pid = |_: &Statuses| fresh.sidecar_pid.get().filter(|pid| Some(*pid) != old_pid);
         let started = class.wait(patience, new_pid).await;
-        started.map(drop).with_context(|| format!("{} did not restart within {patience:?}", fresh.name))
+        started.with_context(|| format!("{} did not restart within {patience:?}", fresh.name))?;
+        ensure!(
+            !fresh.saved_at_exit.get(),
+            "{} saved data after SIGTERM. A restarted pod or a new revision would lack it.",
+            fresh.name
+        );
+        Ok(())
     }
 
     /// Returns the statuses once they can be compared at `end` or later.

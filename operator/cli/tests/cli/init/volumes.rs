@@ -91,3 +91,8 @@ fn the_excluded_paths_of_the_last_run_are_deployed() {
     let [_group, _writer, engine] = written(&directory, "engine.yaml");
     assert_eq!(engine["spec"]["agents"][0]["snapshot"]["volume"]["exclude"], json!(["/*.log", "/cache"]));
 }
+
+#[test]
+fn a_state_volume_comes_with_a_note_about_late_saves() {
+    assert_script(directory_with(&with_claim("")).path(), INIT, 0, "what it saves on a timer or at SIGTERM");
+}
