@@ -27,7 +27,10 @@ use workers::Workers;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Only one in this many inspections searches the project and lists the machine's connections, which takes longer.
 const THOROUGH_EVERY: u32 = 5;
+/// Applies separately to possible logs, so that they cannot hide a database.
 const MAX_REPORTED_FILES: usize = 5;
+const UNCOMPARED_ADVICE: &str = "{dir} holds data, but the copies' files are not compared, so they can differ \
+    unnoticed. If the application's whole state is in there, run decree dev again with:\n  --state-in-dir";
 
 pub(super) struct ProcessChecks<'a> {
     classes: &'a [Class<'a>],
@@ -39,6 +42,7 @@ pub(super) struct ProcessChecks<'a> {
     reported_files: RefCell<BTreeSet<PathBuf>>,
     has_reported_database: Cell<bool>,
     has_explained_workers: Cell<bool>,
+    has_reported_uncompared: Cell<bool>,
 }
 
 /// Fails if the copies of an earlier run shared a file, to which this run would apply the log again.
@@ -67,6 +71,7 @@ impl<'a> ProcessChecks<'a> {
             reported_files: RefCell::default(),
             has_reported_database: Cell::new(false),
             has_explained_workers: Cell::new(false),
+            has_reported_uncompared: Cell::new(false),
         }
     }
 
@@ -109,7 +114,7 @@ impl<'a> ProcessChecks<'a> {
         let checks_databases = is_thorough && !self.has_reported_database.get();
         let read = move || {
             let opened = OpenFiles::of_copies(copies);
-            let files = search.find(&opened, &open_files::data_files_of(&upstreams));
+            let files = search.find(&opened, &open_files::written_by(&upstreams));
             let database = if checks_databases { databases::find_shared(&opened) } else { None };
             (opened, files, database)
         };
@@ -121,12 +126,38 @@ impl<'a> ProcessChecks<'a> {
             announce(&warning);
         }
         self.report_workers(&opened);
+        if is_thorough && !self.has_reported_uncompared.get() {
+            self.report_uncompared().await;
+        }
+    }
+
+    /// Advises comparing the files, unless the class's settings say where else its state is.
+    async fn report_uncompared(&self) {
+        for class in self.classes {
+            let launch = class.launch;
+            if launch.has_state_check || launch.has_snapshot_source || launch.copies < 2 {
+                continue;
+            }
+            let directories: Vec<PathBuf> = class.agents.iter().map(|agent| agent.files_dir()).collect();
+            let search = move || directories.iter().any(|directory| shared_files::holds_data(directory));
+            if tokio::task::spawn_blocking(search).await.unwrap_or(false) {
+                self.has_reported_uncompared.set(true);
+                class.announce(UNCOMPARED_ADVICE);
+            }
+        }
     }
 
     fn report_files(&self, files: &[PathBuf]) {
         let mut reported = self.reported_files.borrow_mut();
         for file in files {
-            if reported.len() >= MAX_REPORTED_FILES || !reported.insert(file.clone()) {
+            let may_be_log = shared_files::may_be_log(file);
+            let similar =
+                reported.iter().filter(|other| shared_files::may_be_log(other) == may_be_log).count();
+            if similar >= MAX_REPORTED_FILES || !reported.insert(file.clone()) {
+                continue;
+            }
+            if may_be_log {
+                announce(&format!("warning: SHARED FILE: {}", shared_files::explain_possible_log(file)));
                 continue;
             }
             let why = shared_files::explain(file);

@@ -14,6 +14,8 @@ use crate::util::output::escape;
 
 /// The extensions of databases that a framework may open only during a request, as Django does.
 const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
+/// The extensions of JSON Lines files, which hold either records or a log.
+const LINES_EXTENSIONS: [&str; 2] = ["jsonl", "ndjson"];
 /// Words in the names of files that are open like a database, but hold no state.
 const STATELESS_WORDS: [&str; 6] = ["lck", "lock", "log", "pid", "shm", "tmp"];
 const SKIPPED_DIRECTORIES: [&str; 5] = ["__pycache__", "node_modules", "site-packages", "target", "venv"];
@@ -24,7 +26,7 @@ const MAX_ENTRIES: usize = 2000;
 pub(super) struct SharedFiles {
     /// Earlier changes belong to the start-up.
     pub(super) since: SystemTime,
-    /// The directory to search for databases that no copy keeps open.
+    /// The directory to search for files that no copy keeps open.
     pub(super) project: Option<PathBuf>,
     pub(super) allowed: Vec<PathBuf>,
 }
@@ -34,7 +36,9 @@ impl SharedFiles {
     pub(super) fn find(&self, copies: &[OpenFiles], foreign: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
         let mut holders: BTreeMap<PathBuf, usize> = BTreeMap::new();
         for copy in copies {
-            for file in copy.data_files.iter().map(|file| main_file(file)).collect::<BTreeSet<_>>() {
+            let appended = copy.outputs.iter().filter(|file| may_be_log(file));
+            let files = copy.data_files.iter().chain(&copy.databases).chain(appended);
+            for file in files.map(|file| main_file(file)).collect::<BTreeSet<_>>() {
                 *holders.entry(file).or_default() += 1;
             }
         }
@@ -48,7 +52,8 @@ impl SharedFiles {
                 };
                 holders.get(file) == Some(&1) || foreign.contains(file) || copies.iter().any(names_copy)
             };
-            found.extend(databases_in(project).into_iter().filter(|file| !is_private(file)));
+            let is_data = |file: &Path| is_database(file) || may_be_log(file) && may_hold_state(file);
+            found.extend(files_in(project).into_iter().filter(|file| is_data(file) && !is_private(file)));
         }
         found.into_iter().filter(|file| !is_allowed(file, &self.allowed) && self.has_changed(file)).collect()
     }
@@ -81,6 +86,29 @@ pub(super) fn explain(file: &Path) -> String {
     )
 }
 
+/// The warning about a file that [may be a log](may_be_log).
+pub(super) fn explain_possible_log(file: &Path) -> String {
+    let path = file.to_string_lossy();
+    let quoted = shlex::try_quote(&path).unwrap_or_default();
+    format!(
+        "{} has changed, and is outside {{dir}}. If the copies store records in it, each command adds them once for \
+         every copy and every replay, so keep it in {{dir}} or $DECREE_DIR. If it is only a log, pass --allow-shared {}",
+        escape(&path),
+        escape(&quoted)
+    )
+}
+
+/// Whether sharing the file may be harmless, so that it forbids no replay.
+pub(super) fn may_be_log(file: &Path) -> bool {
+    file.extension().is_some_and(|found| LINES_EXTENSIONS.iter().any(|known| found == *known))
+}
+
+/// Whether a directory has a file with content, other than logs and locks.
+pub(super) fn holds_data(directory: &Path) -> bool {
+    let has_content = |file: &Path| file.metadata().is_ok_and(|file| file.len() > 0);
+    files_in(directory).iter().any(|file| may_hold_state(file) && has_content(file))
+}
+
 /// The database to which a journal of SQLite belongs, or else the file itself.
 fn main_file(file: &Path) -> PathBuf {
     let database = file.to_str().and_then(|path| path.strip_suffix("-wal").or(path.strip_suffix("-journal")));
@@ -90,7 +118,9 @@ fn main_file(file: &Path) -> PathBuf {
 fn may_hold_state(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let mut words = name.split(|character: char| !character.is_ascii_alphanumeric());
-    is_database(file) || !words.any(|word| STATELESS_WORDS.contains(&word))
+    let is_among_logs =
+        file.parent().is_some_and(|parent| parent.ends_with("log") || parent.ends_with("logs"));
+    is_database(file) || !is_among_logs && !words.any(|word| STATELESS_WORDS.contains(&word))
 }
 
 fn is_database(file: &Path) -> bool {
@@ -98,23 +128,23 @@ fn is_database(file: &Path) -> bool {
 }
 
 /// Skips hidden directories, dependencies and the state directories of `decree dev`, and follows no link.
-fn databases_in(project: &Path) -> Vec<PathBuf> {
-    let mut databases = Vec::new();
-    let mut directories = VecDeque::from([project.to_owned()]);
+fn files_in(root: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let mut directories = VecDeque::from([root.to_owned()]);
     let mut remaining = MAX_ENTRIES;
     while let Some(directory) = directories.pop_front().filter(|_| remaining > 0) {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten().take(remaining) {
             remaining -= 1;
             let path = entry.path();
             let Ok(kind) = entry.file_type() else { continue };
-            if kind.is_file() && is_database(&path) {
-                databases.push(path);
+            if kind.is_file() {
+                files.push(path);
             } else if kind.is_dir() && !is_skipped(&path) {
                 directories.push_back(path);
             }
         }
     }
-    databases
+    files
 }
 
 fn is_skipped(directory: &Path) -> bool {
@@ -144,7 +174,7 @@ mod tests {
         }
         let paths = |names: &[&str]| names.iter().map(|name| project.join(name)).collect::<Vec<_>>();
         let copies = [0, 1].map(|index| OpenFiles {
-            target: Target { name: format!("agent-{index}"), port: 20_000 + index, group: 0 },
+            target: Target { name: format!("agent-{index}"), port: 20_000 + index, ..Target::default() },
             data_files: paths(opened[usize::from(index)]).into_iter().collect(),
             ..OpenFiles::default()
         });
@@ -187,5 +217,29 @@ mod tests {
     #[test]
     fn the_advised_flag_can_be_pasted() {
         assert!(explain(Path::new("/my shop/a;b.db")).ends_with("--allow-shared '/my shop/a;b.db'"));
+    }
+
+    #[test]
+    fn changed_json_lines_are_shared_unless_their_name_shows_a_log() {
+        let files = [
+            "orders.jsonl",
+            "old.jsonl",
+            "app.log.jsonl",
+            "logs/app.ndjson",
+            "agent-0.jsonl",
+            "package.json",
+        ];
+        assert_eq!(shared(&files, [&[], &[]], &[]), ["orders.jsonl"]);
+    }
+
+    #[test]
+    fn logs_and_empty_files_are_no_data() {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, content, expected) in
+            [("app.log", "a", false), ("app.db", "", false), ("app.db", "a", true)]
+        {
+            fs::write(directory.path().join(name), content).unwrap();
+            assert_eq!(holds_data(directory.path()), expected, "{name}");
+        }
     }
 }
