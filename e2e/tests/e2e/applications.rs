@@ -13,12 +13,15 @@ mod opa;
 mod opa_snapshots;
 mod payments;
 mod pouchdb;
+mod processors;
 mod rate_limits;
 mod recipes;
 mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 pub(crate) mod session;
+mod state_checks;
+mod stores;
 mod tutorial;
 mod upgrade;
 mod workers;

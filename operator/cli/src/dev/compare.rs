@@ -24,6 +24,7 @@ mod pattern;
 pub(super) mod reads;
 pub(super) mod replayed;
 mod report;
+mod rounding;
 pub(super) mod sample;
 mod state;
 pub(super) mod swap;

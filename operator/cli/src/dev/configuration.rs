@@ -80,6 +80,8 @@ pub(super) struct Launch {
     pub(super) has_volume: bool,
     /// Whether restoring a snapshot differs from delivering every command again.
     pub(super) has_snapshot_source: bool,
+    /// Whether `rollout.initialState` is `FirstPod`.
+    pub(super) shares_first_start: bool,
     pub(super) has_state_check: bool,
     /// Whether that check compares the application's files.
     pub(super) compares_files: bool,
@@ -195,6 +197,7 @@ impl Configuration {
                     .iter()
                     .map(|upstream| (upstream.name.clone(), upstream.record))
                     .collect(),
+                shares_first_start: class.shares_first_start(),
                 has_state_check: class.app.state_check.is_some() || compares_files(&object, class),
                 compares_files: compares_files(&object, class),
                 file_check_ms: extensions.file_checks.get(&local.name).copied(),

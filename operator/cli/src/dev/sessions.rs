@@ -10,6 +10,7 @@ use http::{HeaderMap, Method, header};
 use sha2::{Digest, Sha256};
 
 use crate::render::compare::difference::{Difference, Place};
+use crate::render::compare::response::Response;
 use crate::util::output::excerpt;
 
 /// The number of cookies, and of requests with them, that are remembered.
@@ -21,8 +22,11 @@ const SESSION_PARAMETERS: [&str; 3] = ["sid", "sessionid", "session_id"];
 const SOCKJS_SEND: &str = "/xhr_send";
 const POLLING_ADVICE: &str = "The request names a session that not every copy has. Long-polling and SSE transports \
     open theirs with a GET, which reaches one copy, and ordering that GET would block all writes. Use a transport \
-    without such a session: WebSockets, as with transports: [\"websocket\"] in Socket.IO, or Streamable HTTP in MCP. \
-    A WebSocket stays with one copy, so send writes as ordinary requests.";
+    without such a session: WebSockets, as with transports: [\"websocket\"] in Socket.IO, or stateless Streamable HTTP \
+    in MCP. A WebSocket stays with one copy, so send writes as ordinary requests.";
+const MCP_ADVICE: &str = "warning: the application opened an MCP session (Mcp-Session-Id). Such a session lives in \
+    memory, so a restored copy lacks it, and it can expire in only some copies. Run the server without sessions, as in \
+    docs/examples/recipes/README.md#an-mcp-server.";
 
 /// The cookies that reads have set, and the requests that have brought them back.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +39,7 @@ struct State {
     cookies: VecDeque<([u8; 32], Source)>,
     /// By the request's method and path.
     uses: VecDeque<(String, Source)>,
+    has_seen_mcp: bool,
 }
 
 /// The read that set a cookie.
@@ -95,6 +100,13 @@ impl Sessions {
             .iter()
             .find(|(used, source)| *used == route && stands_alone(&source.agent, names, differences))?;
         Some(source.advice())
+    }
+
+    /// Advice for the first command whose `responses` name an MCP session, even if they are equal.
+    pub(super) fn notice_mcp(&self, responses: &[Response]) -> Option<&'static str> {
+        responses.iter().find_map(|response| response.header("mcp-session-id"))?;
+        let was_seen = std::mem::replace(&mut self.state().has_seen_mcp, true);
+        (!was_seen).then_some(MCP_ADVICE)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

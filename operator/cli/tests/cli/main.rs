@@ -8,6 +8,7 @@ mod session;
 
 mod completion;
 mod dev;
+mod dev_advice;
 mod dev_browsers;
 mod dev_classes;
 mod dev_divergence;

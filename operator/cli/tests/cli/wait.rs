@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 
 use crate::processes::processes;
 use crate::session::{Agent, Session, until};
@@ -46,6 +47,18 @@ pub(crate) fn wait_history(session: &Session) {
         "the history record",
         || Ok(session.agents()?[0].status()?["proposals"]["unrecorded"].is_null()),
     );
+}
+
+#[track_caller]
+pub(crate) fn wait_equal_files(session: &Session) {
+    wait_for("equal state checks", || {
+        let replicas = session.settled()?;
+        let is_equal = |(_, replica): &(Agent, Value)| {
+            replica["stateCheck"]["position"] == replica["position"]
+                && replica["stateCheck"] == replicas[0].1["stateCheck"]
+        };
+        Ok(replicas.iter().all(is_equal))
+    });
 }
 
 #[track_caller]

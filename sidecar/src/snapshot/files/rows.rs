@@ -16,6 +16,7 @@ use crate::snapshot::volume::folder::Folder;
 
 const MIN_TOKEN_BYTES: usize = 16;
 const MAX_SHOWN_BYTES: usize = 80;
+const MAX_RAW_BYTES: usize = 64 << 10;
 /// The characters of a timestamp.
 const TIME: &str = "0123456789-:.+TZ";
 
@@ -27,8 +28,15 @@ pub struct RowDifference {
     pub key: String,
     /// The columns that differ, each with its value in both volumes. A volume that lacks the row has none.
     pub columns: Vec<(String, [Option<String>; 2])>,
+    /// For each of `columns`, the start of its text or blob in both volumes. It is not masked, so never print it.
+    pub raw: Vec<[Vec<u8>; 2]>,
     /// The number of the table's rows in both volumes.
     pub counts: [usize; 2],
+}
+
+struct Value {
+    shown: String,
+    raw: Vec<u8>,
 }
 
 /// One volume's table.
@@ -79,9 +87,12 @@ fn compare(
     if !columns.iter().map(|column| &column.name).eq(right.table.columns.iter().map(|column| &column.name)) {
         return Ok(None);
     }
-    let key = |values: &[String]| {
+    let key = |values: &[Value]| {
         let pairs = columns.iter().zip(values).filter(|(column, _)| column.is_key);
-        pairs.map(|(column, value)| format!("{} = {value}", column.name)).collect::<Vec<_>>().join(", ")
+        pairs
+            .map(|(column, value)| format!("{} = {}", column.name, value.shown))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     let first = left.surplus_row(&right, |_| true)?;
     let wanted = first.as_deref().map(key);
@@ -98,11 +109,14 @@ fn compare(
     };
     let rows = [first, second];
     let differing = columns.iter().enumerate().filter_map(|(index, column)| {
-        let values = rows.each_ref().map(|row| Some(row.as_ref()?[index].clone()));
-        (values[0] != values[1]).then(|| (column.name.clone(), values))
+        let values = rows.each_ref().map(|row| Some(row.as_ref()?[index].shown.clone()));
+        let raw =
+            rows.each_ref().map(|row| row.as_ref().map(|row| row[index].raw.clone()).unwrap_or_default());
+        (values[0] != values[1]).then(|| ((column.name.clone(), values), raw))
     });
+    let (columns, raw) = differing.unzip();
     let counts = [&left, &right].map(|side| side.counts.values().sum());
-    Ok(key.map(|key| RowDifference { key, columns: differing.collect(), counts }))
+    Ok(key.map(|key| RowDifference { key, columns, raw, counts }))
 }
 
 impl Side {
@@ -120,8 +134,8 @@ impl Side {
     fn surplus_row(
         &self,
         other: &Self,
-        is_wanted: impl Fn(&[String]) -> bool,
-    ) -> rusqlite::Result<Option<Vec<String>>> {
+        is_wanted: impl Fn(&[Value]) -> bool,
+    ) -> rusqlite::Result<Option<Vec<Value>>> {
         let mut found = None;
         self.database.scan(&self.table, |hash, row| {
             if found.is_none() && self.counts.get(&hash) > other.counts.get(&hash) {
@@ -130,7 +144,7 @@ impl Side {
                     .columns
                     .iter()
                     .enumerate()
-                    .map(|(index, column)| show(row, index, &column.name));
+                    .map(|(index, column)| read(row, index, &column.name));
                 let values = values.collect::<rusqlite::Result<Vec<_>>>()?;
                 found = is_wanted(&values).then_some(values);
             }
@@ -138,6 +152,11 @@ impl Side {
         })?;
         Ok(found)
     }
+}
+
+fn read(row: &Row<'_>, index: usize, column: &str) -> rusqlite::Result<Value> {
+    let bytes = row.get_ref(index)?.as_bytes().unwrap_or_default();
+    Ok(Value { shown: show(row, index, column)?, raw: bytes[..bytes.len().min(MAX_RAW_BYTES)].to_vec() })
 }
 
 /// Any column can hold a secret, as in a table of settings, so whatever looks like a token is hidden too.

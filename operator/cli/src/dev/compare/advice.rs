@@ -85,7 +85,7 @@ pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook, evi
     } else {
         "The application is not deterministic."
     };
-    match (evidence.explain(pattern), hook) {
+    match (name_cause(pattern, hook, evidence), hook) {
         (Some(cause), _) => cause,
         (None, Hook::Off(runtime)) => {
             let cause = if pattern == Pattern::Other {
@@ -107,6 +107,18 @@ pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook, evi
     }
 }
 
+/// Like [`Evidence::explain`], but a hook that is off comes before a race, because it is likelier and quick to try.
+pub(super) fn name_cause(pattern: Pattern, hook: Hook, evidence: &Evidence) -> Option<String> {
+    match hook {
+        Hook::Off(runtime) if evidence.suggests_race(pattern) => Some(format!(
+            "The hook is off, so the clock, random numbers and the order of parallel results differ between copies. \
+             Before you look for a race, {}",
+            run_again(&format!("{} --reset", hook::flag(runtime)))
+        )),
+        _ => evidence.explain(pattern),
+    }
+}
+
 /// How well the differences fit state that commands with different keys share. `reordering` is the index of the values
 /// of the copy that applied such commands in reverse order.
 pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>, hook: Hook) -> Suspicion {
@@ -118,9 +130,11 @@ pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>,
     };
     let fits_reordering = plain.iter().all(|found| is_only_outlier(found));
     match Pattern::of(&others) {
-        // A race has the same effect, but in any copy.
-        Pattern::Reordered if others.iter().all(|found| is_only_outlier(found)) => Suspicion::Possible,
-        Pattern::Reordered | Pattern::ServerError => Suspicion::None,
+        // A race or a processor has the same effect, but in any copy.
+        Pattern::Reordered | Pattern::Rounding if others.iter().all(|found| is_only_outlier(found)) => {
+            Suspicion::Possible
+        }
+        Pattern::Reordered | Pattern::Rounding | Pattern::ServerError => Suspicion::None,
         _ if plain.is_empty() => Suspicion::None,
         // With the hook, a command's generated values do not depend on its place in the order.
         Pattern::Generated if matches!(hook, Hook::On) && fits_reordering => Suspicion::Possible,
@@ -307,5 +321,16 @@ mod tests {
                 advise(Source::Command, &[field("/id", ["0.1", "0.2"])], hook.for_server_of(&responses));
             assert_eq!(advice.contains("--deterministic"), is_advised, "{hook:?}, {value}: {advice}");
         }
+    }
+
+    #[test]
+    fn a_hook_that_is_off_is_advised_before_a_race() {
+        let swapped = [field("/0", ["a", "b"]), field("/1", ["b", "a"])];
+        assert_eq!(flags(Source::Command, &swapped, PYTHON), "--deterministic python --reset");
+        for hook in [Hook::On, Hook::Unavailable] {
+            assert!(advise(Source::Command, &swapped, hook).contains("That suggests a race"));
+        }
+        let paused = Evidence { trial: Trial::Paused, ..Evidence::default() };
+        assert!(name_cause(Pattern::Unknown, PYTHON, &paused).unwrap().contains("--deterministic python"));
     }
 }

@@ -3,12 +3,19 @@
 use decree_wire::hook::GENERATOR_5;
 
 use super::pattern::Pattern;
+use crate::render::compare::difference::Difference;
 
 /// The first generator with a stream for each function, ordered results and short waits that leave the clock alone.
 pub(super) const STABLE_GENERATOR: u32 = 4;
 
 const RACE: &str = "a race: parallel work within one command finishes in any order";
 const UNCOVERED: &str = "The hook does not cover native code, background jobs or values from start-up.";
+const ROUNDING: &str = "The numbers are nearly equal. Floating-point results depend on the processor, the number of \
+    threads and the order of a sum, and digests allow no difference. Run the model once through enrich \
+    (docs/how-to/upstreams.md#enrich-requests). Or fix its number of threads, and keep the pods on one kind of \
+    processor with node affinity.";
+const STORED_PATH: &str = "The values contain the path of {dir}, which differs between local copies. Pods mount their \
+    volumes at one path, so they would agree on it. To compare the copies here, use paths relative to {dir}.";
 /// Why a replay can differ from copies that agreed live.
 pub(in crate::dev) const REPLAY_CAUSES: &str = "It runs later and faster, and has no reads. Look for use of the real \
     clock, for state that a read created, and for a background timer that changes the state. Replace such a timer with \
@@ -40,9 +47,32 @@ pub(super) struct Evidence {
     pub(super) records_calls: bool,
     /// The upstreams whose calls are not recorded.
     pub(super) unrecorded: Vec<String>,
+    /// The path of each copy's `{dir}`.
+    pub(super) directories: Vec<String>,
 }
 
 impl Evidence {
+    /// Names `{dir}`, if some values are equal apart from its path.
+    pub(super) fn explain_by_path(&self, differences: &[Difference]) -> Option<&'static str> {
+        let without_path = |value: &String| {
+            self.directories.iter().fold(value.clone(), |text, path| text.replace(path, "{dir}"))
+        };
+        let is_path = |found: &Difference| {
+            let mut differing = found.values.windows(2).filter(|pair| pair[0] != pair[1]).peekable();
+            differing.peek().is_some()
+                && differing.all(|pair| without_path(&pair[0]) == without_path(&pair[1]))
+        };
+        differences.iter().any(is_path).then_some(STORED_PATH)
+    }
+
+    /// Whether [`Self::explain`] names a race.
+    pub(super) fn suggests_race(&self, pattern: Pattern) -> bool {
+        match (self.trial, pattern) {
+            (Trial::Restored(_), _) | (_, Pattern::ServerError | Pattern::Rounding) => false,
+            (trial, pattern) => trial == Trial::Paused || pattern == Pattern::Reordered,
+        }
+    }
+
     /// `None` if the likeliest cause is the real clock or real randomness, because the hook is off.
     pub(super) fn explain(&self, pattern: Pattern) -> Option<String> {
         let has_hook = self.generator.is_some();
@@ -54,6 +84,7 @@ impl Evidence {
                 pattern,
             ),
             (_, Pattern::ServerError) => self.about_server_errors(),
+            (_, Pattern::Rounding) => ROUNDING.into(),
             (_, Pattern::Reordered) => format!(
                 "The copies have the same values in another order. That suggests {RACE}. {} A hash table whose order \
                  differs between processes has the same effect.",
@@ -106,6 +137,9 @@ impl Evidence {
 
     /// `fact` says how a copy that restored a snapshot differs.
     pub(super) fn after_restore(&self, fact: &str, pattern: Pattern) -> String {
+        if pattern == Pattern::Rounding {
+            return format!("{fact} Check that the snapshot keeps every digit. {ROUNDING}");
+        }
         let remedy = if self.has_volume {
             "It has only the files in {dir}, and nothing from memory, such as sessions, counters, reserved IDs or \
              buffered writes. Store those in files."
@@ -205,6 +239,7 @@ pub(super) fn distinguishing_restore(restored: &[Option<u64>], values: &[String]
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::render::compare::difference::Place;
 
     #[test]
     fn a_restore_is_named_only_if_the_other_copies_agree() {
@@ -235,7 +270,7 @@ mod tests {
             has_keys: true,
             has_volume: false,
             records_calls: true,
-            unrecorded: Vec::new(),
+            ..Evidence::default()
         }
     }
 
@@ -304,6 +339,20 @@ mod tests {
         for pattern in PATTERNS {
             let advice = evidence.explain(pattern).unwrap();
             assert!(advice.contains("lacks some state") && !advice.contains("one-time"), "{advice}");
+        }
+    }
+
+    #[test]
+    fn the_directory_is_named_only_if_nothing_else_in_a_value_differs() {
+        let evidence =
+            Evidence { directories: vec!["/0/files".into(), "/1/files".into()], ..Evidence::default() };
+        for (values, expected) in [
+            (["file:/0/files/a", "file:/1/files/a"], true),
+            (["/0/files/a", "/1/files/b"], false),
+            (["a", "a"], false),
+        ] {
+            let found = Difference { place: Place::Body, values: values.map(String::from).into() };
+            assert_eq!(evidence.explain_by_path(&[found]).is_some(), expected, "{values:?}");
         }
     }
 }

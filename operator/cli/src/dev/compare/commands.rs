@@ -22,6 +22,7 @@ use crate::client::sidecar::{Connection, status_code};
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::configuration::Launch;
+use crate::dev::console::announce;
 use crate::render::compare::difference::{Place, between};
 use crate::render::compare::response::Response;
 
@@ -150,6 +151,9 @@ impl Comparison<'_> {
                 names.push(self.agents[index].name.as_str());
                 responses.push(response.without(self.launch.settings.ignored_fields(command)));
             }
+        }
+        if let Some(advice) = self.launch.sessions.notice_mcp(&responses) {
+            announce(advice);
         }
         let mut differences = between(&responses);
         differences.retain(|found| match found.place {

@@ -1,6 +1,6 @@
 //! Reports where the copies' files differ. The sidecars name the files and tables, and this finds the rows and the cause.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use decree_sidecar::inspect::{RowDifference, first_row_difference};
@@ -18,13 +18,17 @@ use crate::dev::class::Statuses;
 use crate::dev::configuration::Launch;
 use crate::dev::console::announce;
 use crate::dev::overrides::STATE_CHECK_INTERVAL;
-use crate::render::compare::difference::{Difference, Place, with_wildcards};
+
+mod sides;
+mod values;
+mod writing_reads;
+
+use sides::Sides;
 
 /// Limits on the parts in one run, and on those whose rows one report shows.
 const MAX_REPORTED_PARTS: usize = 20;
 const MAX_PARTS: usize = 5;
 const MAX_COLUMNS: usize = 6;
-const MAX_READS: usize = 4;
 /// How often to look for a moment at which both copies are at the same position.
 const ROW_ATTEMPTS: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -33,6 +37,21 @@ const CHECK_DELAY: Duration = Duration::from_secs(3);
 
 const H2_ADVICE: &str = "A snapshot lacks what H2 holds in memory. Give its sequences and identity columns NO CACHE, and \
     Hibernate's generators allocationSize = 1. Without generator 5 of the Java hook, also add WRITE_DELAY=0 to its URL.";
+const FIRST_START_ADVICE: &str = "The files differed at the first check. If the application creates secrets, seed rows \
+    or timestamps at its first start, let one copy do that, with rollout.initialState: FirstPod:\n  --first-pod --reset";
+const EVERY_START_ADVICE: &str = "The files differed at the first check, although the copies began with the same ones. \
+    If the application's start writes that data, let it write only what is missing, or move the write into a command.";
+
+/// What is known about the copies before they differed.
+#[derive(Clone, Copy, Debug)]
+enum Past {
+    /// They were last known to be equal at this time.
+    Equal(SystemTime),
+    /// They have differed since their first check.
+    NeverEqual { has_commands: bool, shared_start: bool },
+    /// The replay check has not watched them.
+    Unknown,
+}
 
 /// Reports the parts that differ. Unless `is_continuous`, it returns after the first report.
 pub(super) async fn run(
@@ -94,8 +113,17 @@ pub(super) async fn run(
                 format!("{} and {} differ in {}", pair[0].name, pair[1].name, file_state::describe(&new));
             let details = rows.iter().filter_map(|(part, row)| Some(describe_row(part, row.as_ref()?, pair)));
             let details: String = details.map(|lines| format!("\n{lines}")).collect();
-            announce(&format!("DIVERGED at position {}: {title}{details}", copies[0].1.position));
-            explain(pair, &rows, last_equal, has_commands, reports);
+            let position = copies[0].1.position.0;
+            let sides = Sides::find(agents, pair, &new, &mut statuses, CHECK_DELAY).await;
+            announce(&format!("DIVERGED at position {position}: {title}{details}"));
+            let shared_start =
+                launch.shares_first_start || pair.iter().any(|agent| agent.restored.get().is_some());
+            let past = match last_equal {
+                Some(time) => Past::Equal(time - CHECK_DELAY),
+                None if is_continuous => Past::NeverEqual { has_commands, shared_start },
+                None => Past::Unknown,
+            };
+            explain(&sides, position, &rows, past, reports);
             reported.extend(new.iter().map(|part| (part.clone(), 0)));
             reported.extend(
                 rows.iter().filter(|(_, row)| row.is_none()).map(|(part, _)| ((*part).clone(), ROW_ATTEMPTS)),
@@ -136,61 +164,51 @@ fn report_uncompared(statuses: &Statuses, reports: &Reports) {
     }
 }
 
-/// Names the likeliest cause. `last_equal` is when all copies were last known to be equal.
+/// Names the likeliest cause.
 fn explain(
-    agents: [&Agent; 2],
+    sides: &Sides<'_>,
+    position: u64,
     rows: &[(&Part, Option<RowDifference>)],
-    last_equal: Option<SystemTime>,
-    has_commands: bool,
+    past: Past,
     reports: &Reports,
 ) {
     let parts: Vec<&Part> = rows.iter().map(|(part, _)| *part).collect();
     let mut pointers: Vec<String> =
         rows.iter().flat_map(|(part, row)| ignored_by(part, row.as_ref())).collect();
-    let columns = rows.iter().filter_map(|(part, row)| Some(changed_columns(part, row.as_ref()?)));
-    let columns: Vec<Difference> = columns.flatten().collect();
-    if let Some((fact, request)) = writing_read(agents, &parts, last_equal) {
-        let flag = quoted_flag("--replicate", &with_wildcards(&request)).unwrap_or_default();
-        announce(&format!(
-            "{fact} while it served the read {request}. Only that copy has the change. A request that changes state \
-             needs a rule:\n  {flag} --reset"
-        ));
-    } else if let Some(time) = last_equal {
-        reports.explain_files(&columns);
-        list_reads(agents, time);
-    } else {
-        announce(
-            "The files differed at the first check. If the application creates secrets, seed rows or timestamps at its \
-             first start, let one copy do that, with rollout.initialState: FirstPod:\n  --first-pod --reset",
-        );
+    let roots = sides.pair.map(Agent::files_dir);
+    let finding = sides.finding(position, values::differences(&roots, rows));
+    let since = if let Past::Equal(time) = past { time } else { SystemTime::UNIX_EPOCH };
+    if reports.is_evident(&finding.differences) {
+        reports.explain_files(&finding);
+    } else if let Some(advice) = writing_reads::blame(sides, &parts, since) {
+        announce(&advice);
+    } else if let Past::NeverEqual { has_commands, shared_start } = past {
+        announce(if shared_start { EVERY_START_ADVICE } else { FIRST_START_ADVICE });
         if has_commands {
-            reports.explain_files(&columns);
-        } else {
+            reports.explain_files(&finding);
+        } else if !shared_start {
             // A database has what the first start created. Another file may be a log.
             pointers =
                 parts.iter().filter(|part| part.table.is_none()).map(|part| part.pointer(None)).collect();
         }
+    } else {
+        reports.explain_files(&finding);
+        if matches!(past, Past::Equal(_)) {
+            announce(&writing_reads::list_candidates(sides, since));
+        }
+    }
+    if let Some(part) = parts.iter().find(|part| values::is_opaque(&roots, part)) {
+        announce(&format!(
+            "Only the bytes of {part} can be compared. Those can differ although the data is equal, as in an encrypted \
+             database, a pickle or a vector index. To compare the data, pass --state-check with a path that returns it."
+        ));
     }
     advise_ignoring(pointers);
 }
 
-/// The columns in which one row differs. There are none if a copy has further rows, because the rows may be unrelated.
-fn changed_columns(part: &Part, row: &RowDifference) -> Vec<Difference> {
-    if row.counts[0] != row.counts[1] {
-        return Vec::new();
-    }
-    let columns = row.columns.iter().take(MAX_COLUMNS).filter_map(|(name, [left, right])| {
-        Some(Difference {
-            place: Place::Field(part.pointer(Some(name))),
-            values: vec![left.clone()?, right.clone()?],
-        })
-    });
-    columns.collect()
-}
-
 /// The pointers that would leave a difference out.
 fn ignored_by(part: &Part, row: Option<&RowDifference>) -> Vec<String> {
-    match row.filter(|row| !changed_columns(part, row).is_empty()) {
+    match row.filter(|row| values::is_paired(row)) {
         Some(row) => row.columns.iter().take(MAX_COLUMNS).map(|(name, _)| part.pointer(Some(name))).collect(),
         None => vec![part.pointer(None)],
     }
@@ -249,41 +267,4 @@ fn describe_row(part: &Part, row: &RowDifference, agents: [&Agent; 2]) -> String
         lines.push(format!("    {name}: {}", values.join(" | ")));
     }
     lines.join("\n")
-}
-
-/// Says which copy has last written a differing file, and returns the read during which it did.
-fn writing_read(
-    agents: [&Agent; 2],
-    parts: &[&Part],
-    last_equal: Option<SystemTime>,
-) -> Option<(String, String)> {
-    let since = last_equal.map_or(SystemTime::UNIX_EPOCH, |time| time - CHECK_DELAY);
-    for agent in agents {
-        let reads = agent.reads.since(since);
-        for part in parts {
-            let modified = |name: String| {
-                agent.files_dir().join(name).metadata().ok().filter(|file| file.len() > 0)?.modified().ok()
-            };
-            let written = modified(part.file.clone()).max(modified(format!("{}-wal", part.file)));
-            if let Some(read) =
-                reads.iter().find(|read| written.is_some_and(|time| read.was_running_at(time)))
-            {
-                let what = Part::new(part.file.clone(), None);
-                return Some((format!("{} last wrote {what}", agent.name), read.request.clone()));
-            }
-        }
-    }
-    None
-}
-
-/// A command may have written the file after the read did.
-fn list_reads(agents: [&Agent; 2], last_equal: SystemTime) {
-    for agent in agents {
-        let reads = agent.reads.since(last_equal - CHECK_DELAY);
-        let requests: BTreeSet<String> = reads.iter().map(|read| with_wildcards(&read.request)).collect();
-        if (1..=MAX_READS).contains(&requests.len()) {
-            let requests = Vec::from_iter(requests).join(", ");
-            announce(&format!("If a read wrote it: just before, {} served {requests}", agent.name));
-        }
-    }
 }

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use decree_sidecar::mask;
 use regex::Regex;
 
+use super::rounding;
 use crate::render::compare::difference::{Difference, Place};
 
 /// Only the start of a large value is examined.
@@ -22,6 +23,8 @@ pub(super) enum Pattern {
     ServerError,
     /// The copies have the same values in another order.
     Reordered,
+    /// Only the last digits of numbers differ.
+    Rounding,
     /// Only timestamps differ.
     Times,
     /// IDs, tokens or random numbers differ.
@@ -36,6 +39,8 @@ impl Pattern {
     pub(super) fn of(differences: &[&Difference]) -> Self {
         if differences.iter().any(|found| is_server_error(found)) {
             Self::ServerError
+        } else if rounding::explains(differences) {
+            Self::Rounding
         } else if is_reordered(differences) {
             Self::Reordered
         } else if !differences.iter().any(|found| looks_generated(found)) {

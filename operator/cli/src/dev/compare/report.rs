@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use decree_wire::hook::Runtime;
 
-use super::advice::{Hook, Source, Suspicion, advise, suspect_key};
+use super::advice::{Hook, Source, Suspicion, advise, name_cause, suspect_key};
 use super::cause::{Evidence, STABLE_GENERATOR, Trial, distinguishing_restore};
 use super::pattern::Pattern;
 use super::swap::{Swap, WRONG_KEY};
@@ -99,6 +99,7 @@ impl Reports {
             has_volume: launch.has_volume,
             records_calls: launch.upstreams.values().any(|is_recorded| *is_recorded),
             unrecorded: unrecorded.map(|(name, _)| name.clone()).collect(),
+            directories: agents.iter().map(|agent| agent.files_dir().display().to_string()).collect(),
         };
         let (kinds, count, advice, notes) = Default::default();
         let reordering = agents.iter().find_map(|agent| Some((agent.name.clone(), agent.order_file()?)));
@@ -110,18 +111,22 @@ impl Reports {
     /// Names the likely cause of a failure, unless a report has done so from the differing values.
     pub(super) fn explain_failure(&self, pattern: Pattern) {
         if !self.has_divergence()
-            && let Some(cause) = self.evidence.explain(pattern)
+            && let Some(cause) = name_cause(pattern, self.hook, &self.evidence)
         {
             announce(&cause);
         }
     }
 
-    /// Names the likely cause of these differing columns. There are none if files or whole rows differ.
-    pub(super) fn explain_files(&self, columns: &[Difference]) {
+    /// Names the likely cause of differing files. The finding has no responses, and names only if it covers all copies.
+    pub(super) fn explain_files(&self, finding: &Finding<'_>) {
         self.count.set(self.count.get() + 1);
-        let whole = [Difference { place: Place::Body, values: vec!["present".into(), "absent".into()] }];
-        let differences = if columns.is_empty() { &whole } else { columns };
-        self.note(advise(Source::StateCheck, differences, self.hook, &self.evidence));
+        self.explain(Source::StateCheck, finding, self.hook);
+    }
+
+    /// Whether the values themselves show their cause, so that no other needs to be considered.
+    pub(super) fn is_evident(&self, differences: &[Difference]) -> bool {
+        self.evidence.explain_by_path(differences).is_some()
+            || Pattern::of(&Vec::from_iter(differences)) == Pattern::Rounding
     }
 
     pub(super) fn has_divergence(&self) -> bool {
@@ -171,16 +176,29 @@ impl Reports {
             return announce(&format!("more responses differ; only {MAX_REPORTS} kinds are shown"));
         }
         announce(&describe(subject, &finding));
-        if self.explain_by_session(subject, &finding) || self.explain_by_key(&finding) {
+        if !self.explain_by_session(subject, &finding) {
+            self.explain(subject.source, &finding, self.hook.for_server_of(&finding.responses));
+        }
+    }
+
+    /// Weighs the evidence that responses and files have in common.
+    fn explain(&self, source: Source, finding: &Finding<'_>, hook: Hook) {
+        if let Some(cause) = self.evidence.explain_by_path(&finding.differences) {
+            return self.advise_once(cause);
+        }
+        if self.explain_by_key(finding) {
             return;
         }
-        let hook = self.hook.for_server_of(&finding.responses);
         let advice = self
-            .explain_by_restore(&finding)
-            .unwrap_or_else(|| advise(subject.source, &finding.differences, hook, &self.evidence));
+            .explain_by_restore(finding)
+            .unwrap_or_else(|| advise(source, &finding.differences, hook, &self.evidence));
+        self.advise_once(&advice);
+    }
+
+    fn advise_once(&self, advice: &str) {
         // The last line has the flags.
         if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
-            announce(&advice);
+            announce(advice);
         }
     }
 
@@ -205,9 +223,7 @@ impl Reports {
         let Some(advice) = self.sessions.explain(&subject.method, &subject.target, names, differences) else {
             return false;
         };
-        if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
-            announce(&advice);
-        }
+        self.advise_once(&advice);
         // A replicated read still needs the hook to create the same session in every copy.
         matches!(self.hook, Hook::On)
     }
