@@ -31,20 +31,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use decree_e2e::client::{Client, Reply, Request};
-use decree_e2e::fixtures::guides;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use session::{Agent, Session, until};
-
-/// Writes the first code block in `language` after `heading` to a file in `directory`, and returns its path.
-fn save(directory: &Path, heading: &str, language: &str) -> Result<String> {
-    let guide = include_str!("../../../docs/how-to/replicate-your-application.md");
-    let (_, section) = guide.split_once(heading).with_context(|| format!("find {heading}"))?;
-    let path = directory.join(format!("app.{}", language.replace("python", "py")));
-    std::fs::write(&path, guides::block(section, language)?)?;
-    Ok(path.display().to_string())
-}
 
 /// The folder of the compiled programs. The test binary is in `deps`, below it.
 pub(crate) fn programs() -> Result<PathBuf> {
