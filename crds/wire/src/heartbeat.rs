@@ -341,6 +341,12 @@ pub mod reason {
     pub const SEVERAL_WORKERS: &str = "SeveralWorkers";
     /// A command's handler was still running `app.overdueAfter` after its response.
     pub const HANDLER_OVERDUE: &str = "HandlerOverdue";
+    /// The hook has found code that it cannot make deterministic, or that slows the class down.
+    pub const HOOK_WARNING: &str = "HookWarning";
+    /// A command called a recorded upstream too late for the call to be recorded.
+    pub const LATE_CALL: &str = "LateCall";
+    /// The application responded with a server error to a command that the log records as a success.
+    pub const WRITE_MISSING: &str = "WriteMissing";
     /// The application's port expects TLS.
     pub const APPLICATION_USES_TLS: &str = "ApplicationUsesTls";
     /// The application needs the hook of `app.deterministic`, and has not loaded it.

@@ -5,6 +5,7 @@
 mod backtest;
 mod browser;
 mod django;
+mod handlers;
 mod hooks;
 pub(crate) mod java;
 mod key_spellings;

@@ -26,7 +26,7 @@ use decree_wire::document::snapshots::Source;
 use decree_wire::document::{self, Document};
 use decree_wire::entropy::EntropyKey;
 use decree_wire::group::Durability;
-use decree_wire::hook::{GENERATOR_5, Runtime};
+use decree_wire::hook::{Capability, Runtime};
 use decree_wire::identity::Peer;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::rollout::{Rollout, StateSharing};
@@ -111,7 +111,11 @@ impl Launch {
 
     /// Whether the hook keeps requests from a new worker process.
     pub(super) fn has_process_check(&self) -> bool {
-        self.settings.extensions.deterministic.as_ref().is_some_and(|hook| hook.generator >= GENERATOR_5)
+        self.settings
+            .extensions
+            .deterministic
+            .as_ref()
+            .is_some_and(|hook| Capability::Handlers.is_in(hook.generator))
     }
 
     /// The parts of `entry` by which the class's rules match it. `None` unless it is a command, or an event for this class.

@@ -28,7 +28,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBLEM_DELAY: Duration = Duration::from_secs(5);
 
 /// Problems that do not go away by themselves, and are reported at once.
-const FINAL_PROBLEMS: [&str; 7] = [
+const FINAL_PROBLEMS: [&str; 9] = [
     reason::HANDOVER_FAILED,
     reason::POISONED,
     reason::NOT_DETERMINISTIC,
@@ -36,6 +36,8 @@ const FINAL_PROBLEMS: [&str; 7] = [
     reason::SNAPSHOT_REJECTED,
     reason::STREAM_STOPPED,
     reason::HANDLER_OVERDUE,
+    reason::HOOK_WARNING,
+    reason::LATE_CALL,
 ];
 /// How long a shutdown waits for the statuses of the last commands to reach the log.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);

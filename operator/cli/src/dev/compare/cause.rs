@@ -1,12 +1,12 @@
 //! Names the likely cause of a difference, from when it appeared, its pattern and the class's settings. No I/O.
 
-use decree_wire::hook::GENERATOR_5;
+use decree_wire::hook::{Capability, GENERATOR_5};
 
 use super::pattern::Pattern;
 use crate::render::compare::difference::Difference;
 
 /// The first generator with a stream for each function, ordered results and short waits that leave the clock alone.
-pub(super) const STABLE_GENERATOR: u32 = 4;
+pub(super) const STABLE_GENERATOR: u32 = Capability::StableValues.first_generator();
 
 const RACE: &str = "a race: parallel work within one command finishes in any order";
 const UNCOVERED: &str = "The hook does not cover native code, background jobs or values from start-up.";
@@ -216,7 +216,7 @@ impl Evidence {
 
     /// Advises the newer generator, which has this `effect`, or else a change to the application.
     fn remedy(&self, effect: &str, change: &str) -> String {
-        if self.generator.is_some_and(|generator| generator < STABLE_GENERATOR) {
+        if self.generator.is_some_and(|generator| !Capability::StableValues.is_in(generator)) {
             format!(
                 "Generator {GENERATOR_5} {effect}: set app.deterministic.generator to {GENERATOR_5}, and \
                  run again with --reset."
