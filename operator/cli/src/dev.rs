@@ -57,6 +57,7 @@ pub(crate) mod replay;
 pub(crate) mod resync;
 mod router;
 mod runtime;
+mod services;
 mod sessions;
 mod settings;
 mod spec;
@@ -105,6 +106,8 @@ async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
         class.program.ensure_exists()?;
         listeners.push(front::listen(&class.listen).await?);
     }
+    let addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    services::resolve(&mut spec, &addresses, &options);
     for flag in &options.run_upstream {
         flag.value.ensure_exists()?;
     }
