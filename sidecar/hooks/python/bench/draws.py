@@ -14,11 +14,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
 
 from decree_hook import install
+from decree_hook.capabilities import BY_GENERATOR
 from decree_hook.context import Request, Scope, run_in
 from decree_hook.generator import Entropy
 from decree_hook.monotonic import note_command
 
-GENERATOR = 5
+GENERATOR = "6"
 RUNS = 5
 DRAWS = 20_000
 
@@ -40,7 +41,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "token").write_text("0" * 64)
         install(directory, lambda _status: None)
-    request = Request.command(GENERATOR, 1, 0, Entropy(bytes(32)))
+    request = Request.command(BY_GENERATOR[GENERATOR], 1, 0, Entropy(bytes(32)))
     note_command(request)
     run_in(Scope(request), measure, "in a command")
 

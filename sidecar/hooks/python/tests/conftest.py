@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import decree_hook
-from decree_hook import context, monotonic
+from decree_hook import context, monotonic, ticking
 
 _problems = []
 with tempfile.TemporaryDirectory() as _directory:
@@ -29,6 +29,7 @@ def _no_patch_fails():
 @pytest.fixture(autouse=True)
 def _monotonic_clock_of_a_new_process(monkeypatch):
     monkeypatch.setattr(monotonic, "_offset", None)
+    ticking.detector.reset()
 
 
 @pytest.fixture(params=[1, 2, 3])
@@ -52,8 +53,13 @@ def pass_time(monkeypatch):
 
 
 @pytest.fixture(scope="session")
-def hooked_environment(tmp_path_factory):
-    return stage(tmp_path_factory.mktemp("hook"))
+def hook_directory(tmp_path_factory):
+    return tmp_path_factory.mktemp("hook")
+
+
+@pytest.fixture(scope="session")
+def hooked_environment(hook_directory):
+    return stage(hook_directory)
 
 
 @pytest.fixture(scope="session", params=SERVERS)

@@ -47,6 +47,7 @@ def stage(directory):
     """Writes the files that the sidecar writes, and returns the environment that it gives the application."""
     shutil.copytree(TESTS.parent / "src", directory / "python", ignore=shutil.ignore_patterns("__pycache__"))
     (directory / "status").mkdir()
+    (directory / "handlers").write_bytes(bytes(1024))
     (directory / "token").write_text(TOKEN)
     path = os.pathsep.join(map(str, (directory / "python", TESTS, TESTS / "programs")))
     return {**os.environ, "PYTHONPATH": path, "PYTHONHASHSEED": "0"}

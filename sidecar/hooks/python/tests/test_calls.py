@@ -3,6 +3,7 @@ import http.client
 import socket
 import urllib.request
 from contextlib import closing
+from contextvars import copy_context
 
 import aiohttp
 import httpx
@@ -120,3 +121,30 @@ def test_a_call_that_waits_for_a_pooled_connection_keeps_its_mark(sidecar, creat
     asyncio.run(main())
     seen = sorted((path.rpartition("/")[2], marks) for _, path, _, marks in sidecar.calls)
     assert seen == [("command", ["7"])] * 2 + [("read", ["none"])] * 2
+
+
+@pytest.mark.parametrize("call", CLIENTS)
+def test_a_barrier_read_gets_the_mark_of_its_caller(sidecar, call):
+    with command():
+        call(f"{sidecar.origin}/v1/barrier?timeout=1", {})
+        call(f"{sidecar.origin}/orders", {"Decree-Read": "barrier"})
+        call(f"{sidecar.origin}/v1/barriers", {})
+    assert sidecar.marks() == ["7", "7", None]
+
+
+def test_the_grace_period_of_the_mark_begins_when_the_handler_ends(sidecar, pass_time):
+    with command(generator=6) as request:
+        request.responded = True
+        pass_time(15)
+        with_urllib(sidecar.upstream, {})
+        context = copy_context()
+    for seconds in (9, 2):
+        pass_time(seconds)
+        context.run(with_urllib, sidecar.upstream, {})
+    assert sidecar.marks() == ["7", "7", "none"]
+
+
+def test_a_read_during_a_replay_is_not_marked_as_a_command(sidecar):
+    with command(generator=6, position="read"):
+        with_urllib(sidecar.upstream, {})
+    assert sidecar.marks() == ["none"]

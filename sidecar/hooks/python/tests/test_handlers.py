@@ -141,3 +141,13 @@ def test_fastapis_work_after_the_response_is_part_of_the_handler(fastapi_server,
         assert client.send("refused", wait=0).running == "first"
         client.open_gate("first")
         assert receive(second).ended == ["first"]
+
+
+@pytest.mark.parametrize(("version", "has_log_time"), [(5, False), (6, True)])
+def test_closing_a_sent_file_has_the_commands_clock_from_generator_6(client, server, version, has_log_time):
+    if server.name not in WSGI or server.name == "wsgiref":
+        pytest.skip("the server does not send files outside the application's scope")
+    client.open_gate("first")
+    client.send("first", "file", generator=version)
+    client.wait_for_running(None)
+    assert ((client.directory / "first.ended").read_text() == str(LOG_TIME)) == has_log_time

@@ -1,15 +1,16 @@
 """Libraries with their own clock, entropy or state. A change that fails a vector breaks the replay of logs."""
 
+import importlib
 import inspect
 import operator
 import os
 import pickle
+import sys
 import uuid
 from datetime import datetime, timedelta, timezone
 from typing import Annotated, Union
 
 import bcrypt
-import fastuuid
 import pydantic
 import pytest
 import uuid6
@@ -20,6 +21,13 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import StateGraph
 
 from support import LOG_TIME, UUIDS, command, in_command, read
+
+
+def fastuuid():
+    if sys.version_info >= (3, 15):
+        pytest.skip("fastuuid has no wheel for this version of Python")
+    return importlib.import_module("fastuuid")
+
 
 FERNET, OTHER = Fernet(b"a" * 43 + b"="), Fernet(b"b" * 42 + b"Y=")
 NOW = datetime.fromtimestamp(LOG_TIME, timezone.utc)
@@ -34,8 +42,8 @@ VECTORS = {
     "uuid8": (lambda: uuid_utils.uuid8(b=5), "b52ef1fc-602c-8005-ad83-c60260c06875"),
     "compatible uuid4": (uuid_utils.compat.uuid4, "b52ef1fc-602c-451b-ad83-c60260c06875"),
     "compatible uuid7": (uuid_utils.compat.uuid7, "018bcfe5-687b-75a9-9de3-f8c0ee925e4b"),
-    "fastuuid": (fastuuid.uuid4, "b52ef1fc-602c-451b-ad83-c60260c06875"),
-    "fastuuid in bulk": (lambda: fastuuid.uuid7_as_strings_bulk(2)[1], "018bcfe5687b75a99de3f8c177394995"),
+    "fastuuid": (lambda: fastuuid().uuid4(), "b52ef1fc-602c-451b-ad83-c60260c06875"),
+    "fastuuid in bulk": (lambda: fastuuid().uuid7_as_strings_bulk(2)[1], "018bcfe5687b75a99de3f8c177394995"),
     "salt": (
         lambda: bcrypt.gensalt(4, prefix=b"2a").decode(),
         "$2a$04$/.BeZYWbZIQb5sUvKa2eJ.",

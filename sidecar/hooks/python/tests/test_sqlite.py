@@ -68,3 +68,11 @@ def test_random_functions_differ_between_rows_and_between_reads(db):
 def test_randomblob_has_its_usual_length(db, size):
     with closing(sqlite3.Connection(":memory:")) as plain:
         assert value(db, f"length(randomblob({size}))") == value(plain, f"length(randomblob({size}))")
+
+
+def test_each_opened_file_is_listed_once_for_decree_dev(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DECREE_DATABASE_LIST", str(tmp_path / "list"))
+    for name in ("a.db", tmp_path / "a.db", "", ":memory:", "file:c?mode=memory", "file:b%20.db?cache=private"):
+        sqlite3.connect(database=name, uri=True).close()
+    assert (tmp_path / "list").read_text() == f"{tmp_path}/a.db\0{tmp_path}/b .db\0"

@@ -6,8 +6,6 @@ its own code for that module only then, because every Python process in the cont
 
 from __future__ import annotations
 
-import os
-
 TYPE_CHECKING = False  # Importing `typing` would double the time that the hook takes to load.
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -26,6 +24,10 @@ PATCHES = {
     "threading": "threads:patch_threading",
     "concurrent.futures._base": "threads:patch_callbacks ordering:patch_futures",
     "concurrent.futures.thread": "threads:patch_executor",
+    "concurrent.futures.process": "children:patch_executor",
+    "joblib.externals.loky.process_executor": "children:patch_executor",
+    "multiprocessing.pool": "children:patch_pool",
+    "multiprocessing.process": "children:patch_process",
     "gevent.greenlet": "threads:patch_greenlets",
     "queue": "queues:patch_queue",
     "asyncio.queues": "queues:patch_asyncio_queues",
@@ -98,11 +100,12 @@ UNCOVERED = {
 
 def install(directory: str, report: Callable[[str], None]) -> None:
     """Installs the hook once. `directory` holds the token, and `report` receives the status for the sidecar."""
-    from . import context, imports
+    from . import context, files, imports
 
     if context.process.token:
         return
-    with open(os.path.join(directory, "token"), "rb") as file:
+    files.directory = directory
+    with open(files.path("token"), "rb") as file:
         token = file.read()
     if len(token) != 64:
         raise ValueError("its token file does not hold 64 digits")

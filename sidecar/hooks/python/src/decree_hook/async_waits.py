@@ -9,6 +9,7 @@ from .context import Scope, command_scope, current
 from .deadlines import remaining
 from .forks import fork, has_forks
 from .patching import rebind, replaces
+from .ticking import detector
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ def patch_tasks(module: Any) -> None:
 
     @replaces(module, "sleep")
     async def sleep(delay: float, *args: Any, **kwargs: Any) -> Any:
+        detector.note_wait(delay)
         result = await real_sleep(delay, *args, **kwargs)
         advance(command_scope(), delay)
         return result
@@ -39,6 +41,7 @@ def patch_tasks(module: Any) -> None:
 
         @replaces(module, "wait_for")
         async def wait_for(fut: Any, timeout: float | None, **kwargs: Any) -> Any:
+            detector.note_wait(timeout)
             scope, inner = command_scope(), current.get()
 
             # The worker in `wait_for(queue.get(), 1)` must get the scope that came with the item.
@@ -72,6 +75,7 @@ def patch_timeouts(module: Any) -> None:
 
     @replaces(module, "timeout")
     def timeout(delay: float | None) -> Any:
+        detector.note_wait(delay)
         manager, scope = real_timeout(delay), command_scope()
         if scope is not None:
             manager._decree_wait = scope, delay

@@ -30,7 +30,7 @@ _names: dict[tuple[str, str], str] = {}
 def caller_stream(scope: Scope) -> Entropy:
     """Returns the entropy for a draw by the calling code, which runs in a command's `scope`."""
     entropy = stream(scope)
-    return entropy if scope.request.generator < 4 else entropy.for_caller(_caller())
+    return entropy.for_caller(_caller()) if scope.request.capabilities.caller_entropy else entropy
 
 
 def _caller() -> str:

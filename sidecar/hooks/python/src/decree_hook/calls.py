@@ -1,5 +1,6 @@
 """Marks each call to an upstream with the command that makes it, so that the sidecar records only commands' calls.
 
+Barrier reads get the mark too, so that they do not wait for the caller's own handler.
 The header is added just before a request is sent, so a redirect cannot carry it to another server.
 A version of a library that lacks what is patched here keeps working, without marks.
 
@@ -17,16 +18,26 @@ from .results import call_in_order, current_sequencer, note_upstream_call
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from typing import Any
 
 HEADER = b"decree-command"
 _PREFIX = b"/v1/upstreams/"
+_BARRIER_PATH = b"/v1/barrier"
+_READ_HEADER = b"decree-read"
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _MAX_RECORDED_BYTES = 4 << 20
 
 
-def _mark() -> bytes:
-    note_upstream_call()
+def _needs_mark(target: bytes, header_names: Iterable[bytes]) -> bool:
+    if target.startswith(_PREFIX) or target.partition(b"?")[0] == _BARRIER_PATH:
+        return True
+    return any(name.lower() == _READ_HEADER for name in header_names)
+
+
+def _mark(target: bytes) -> bytes:
+    if target.startswith(_PREFIX):
+        note_upstream_call()
     scope = command_scope()
     return b"none" if scope is None or scope.request.is_load else b"%d" % scope.request.position
 
@@ -57,11 +68,13 @@ def patch_http_client(module: Any) -> None:
     @replaces(module.HTTPConnection, "_send_output")
     def send_output(self: Any, *args: Any, **kwargs: Any) -> Any:
         lines = self._buffer
-        if lines and lines[0].partition(b" ")[2].startswith(_PREFIX):
+        target = lines[0].partition(b" ")[2].partition(b" ")[0] if lines else b""
+        # Any other target is for a forward proxy.
+        if target.startswith(b"/") and _needs_mark(target, (line.partition(b":")[0] for line in lines)):
             self._buffer = []  # A failure to connect must not leave these lines for the next request.
             if reaches_sidecar(self):
                 lines = [line for line in lines if line.partition(b":")[0].lower() != HEADER]
-                lines.append(HEADER + b": " + _mark())
+                lines.append(HEADER + b": " + _mark(target))
             self._buffer = lines
         return real_send(self, *args, **kwargs)
 
@@ -76,9 +89,10 @@ def patch_httpcore(module: Any) -> None:
         """Returns whether the request is for an upstream."""
         url = request.url
         is_local = url.host.decode("latin-1").lower() in _LOOPBACK or getattr(pool, "_uds", None)
-        if is_local and url.scheme == b"http" and url.target.startswith(_PREFIX):
-            request.headers = [*(pair for pair in request.headers if pair[0].lower() != HEADER), (HEADER, _mark())]
-            return True
+        if is_local and url.scheme == b"http" and _needs_mark(url.target, (name for name, _ in request.headers)):
+            others = [pair for pair in request.headers if pair[0].lower() != HEADER]
+            request.headers = [*others, (HEADER, _mark(url.target))]
+            return bool(url.target.startswith(_PREFIX))
         return False
 
     @replaces(module.ConnectionPool, "handle_request")
@@ -151,7 +165,9 @@ def patch_aiohttp_request(module: Any) -> None:
     @replaces(module.ClientRequest, "send")
     async def send(self: Any, conn: Any) -> Any:
         url, transport = self.url, conn.transport
-        is_upstream = url.scheme == "http" and url.raw_path.startswith(_PREFIX.decode())
-        if is_upstream and (url.host in _LOOPBACK or (transport and _is_unix(transport.get_extra_info("socket")))):
-            self.headers[HEADER.decode()] = _mark().decode()
+        target = url.raw_path.encode(errors="replace")
+        names = (name.encode(errors="replace") for name in self.headers)
+        needs_mark = url.scheme == "http" and _needs_mark(target, names)
+        if needs_mark and (url.host in _LOOPBACK or (transport and _is_unix(transport.get_extra_info("socket")))):
+            self.headers[HEADER.decode()] = _mark(target).decode()
         return await real_send(self, conn)

@@ -10,6 +10,7 @@ import time as _time
 
 from .context import Scope, current
 from .patching import extend_type, named_like, replace_builtins
+from .ticking import detector
 from .tracers import caller_scope
 
 TYPE_CHECKING = False
@@ -65,7 +66,7 @@ def waited_time(scope: Scope) -> int:
 
 def _add_wait(scope: Scope, duration: int) -> None:
     scope.waited += duration
-    if scope.request.generator >= 4 and duration <= SHORT_WAIT:
+    if scope.request.capabilities.short_waits and duration <= SHORT_WAIT:
         scope.short_waits += duration
 
 
@@ -123,6 +124,7 @@ def patch_time(module: Any) -> None:
         return real_time.strftime(pattern, *moment or (localtime(None),))
 
     def sleep(_: object, seconds: float, /) -> None:
+        detector.note_wait(seconds)
         real_time.sleep(seconds)
         advance(caller_scope(), seconds)
 

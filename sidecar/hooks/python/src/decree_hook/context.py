@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
+    from .capabilities import Capabilities
     from .generator import Entropy
     from .handlers import Handler
     from .polling import Reading
@@ -50,15 +51,16 @@ class Request:
     __slots__ = (
         "began",
         "borrowed_from",
+        "capabilities",
         "ended",
         "entropy",
         "expires",
-        "generator",
         "handler",
         "has_stalled",
         "in_flight",
         "is_command",
         "is_load",
+        "is_replay_read",
         "may_overlap",
         "position",
         "responded",
@@ -67,7 +69,7 @@ class Request:
         "waits",
     )
 
-    generator: int
+    capabilities: Capabilities
     entropy: Entropy
     position: int
     # True for the request that loads a snapshot. It has values like a command, but its calls are not recorded.
@@ -89,6 +91,8 @@ class Request:
     def __init__(self) -> None:
         process.serving = True
         self.is_command = False
+        # True for the sidecar's own read during a replay. It is like a load, but its values end with its handler.
+        self.is_replay_read = False
         self.in_flight = True
         # Set if the sidecar asked the hook to order the command after running handlers.
         self.handler: Handler | None = None
@@ -100,25 +104,31 @@ class Request:
         self.borrowed_from: tuple[object, ...] = ()
 
     @classmethod
-    def command(cls, generator: int, position: int | None, time: int, entropy: Entropy) -> Request:
+    def command(cls, capabilities: Capabilities, position: int | None, time: int, entropy: Entropy) -> Request:
         request = cls()
         request.is_command, request.entropy, request.expires = True, entropy, _NEVER
-        request.generator, request.position, request.time, request.waits = generator, position or 0, time, {}
+        request.capabilities = capabilities
+        request.position, request.time, request.waits = position or 0, time, {}
         request.is_load = position is None
-        request.may_overlap, request.began, request.ended = generator >= 3, next(_events), _NEVER
+        request.may_overlap, request.began, request.ended = capabilities.overlap, next(_events), _NEVER
         request.sequencers = {}
         request.has_stalled = False
-        # In a class without keys, the previous command has its response even if its handler still runs.
-        previous, process.latest_command = process.latest_command, (None if request.may_overlap else request)
+        return request
+
+    def supersede_previous(self) -> None:
+        """In a class without keys, the previous command has its response even if its handler still runs."""
+        previous, process.latest_command = process.latest_command, (None if self.may_overlap else self)
         if previous is not None:
             previous.in_flight = False
-        return request
+
+    def grace_period(self) -> float:
+        return 0.0 if self.is_replay_read else GRACE_PERIOD
 
     def finish(self) -> None:
         """Records that the application has handled the request."""
         self.in_flight = False
         if self.is_command and self.expires == _NEVER:
-            self.expires, self.ended = monotonic() + GRACE_PERIOD, next(_events)
+            self.expires, self.ended = monotonic() + self.grace_period(), next(_events)
 
 
 class Scope:
@@ -182,7 +192,7 @@ class Scope:
         scope = self.copy()
         scope.source = source
         if not scope.expires and self.request.is_command and self.request.expires != _NEVER:
-            scope.expires = monotonic() + GRACE_PERIOD
+            scope.expires = monotonic() + self.request.grace_period()
         return scope
 
 

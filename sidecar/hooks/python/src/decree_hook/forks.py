@@ -24,7 +24,7 @@ _TARGETS = ("coro", "wrapped", "original_func", "fn", "func", "f")
 
 
 def has_forks(scope: Scope) -> bool:
-    return scope.request.is_command and scope.request.generator > 1
+    return scope.request.is_command and scope.request.capabilities.task_entropy
 
 
 def fork(kind: str, work: object, args: Sequence[object] = ()) -> Scope | None:

@@ -1,11 +1,8 @@
 """The generator, which derives streams of bytes from a seed.
 
 The generator is a stored format. A replay must give the same values years later, so neither `draw`, nor a
-stream name, nor the way in which a function uses its draws may change within a version. In version 1 all of a
-command's work shares its entropy. In version 2 concurrent work has forks of it. Version 3 has the values of
-version 2, for commands that may overlap. Version 4 builds on 3, and gives each calling function its own entropy.
-Version 5 builds on 4, and derives a signature's nonce from its key and its message too. Its monotonic clock
-follows log time.
+stream name, nor the way in which a function uses its draws may change within a version. The module `capabilities`
+lists what each version adds.
 """
 
 from __future__ import annotations

@@ -6,10 +6,14 @@ A handler starts only when no other blocks its key, so each key has at most one 
 from __future__ import annotations
 
 import os
+import sys
+import threading
 from _thread import RLock
+from contextvars import Context
 from itertools import islice
 
 from . import report
+from .handler_table import HandlerTable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -21,17 +25,21 @@ ANY_KEY = "*"
 MAX_LISTED = 16
 # Beyond this many running handlers, the oldest is forgotten.
 MAX_RUNNING = 10_000
+# A process that still runs this many seconds after it interrupted a handler was not exiting.
+EXIT_DELAY = 5.0
 
 
 class Handler:
     """One attempt at a command. A retry has the same label, but is another handler."""
 
-    __slots__ = ("key", "label")
+    __slots__ = ("key", "label", "offset")
 
     def __init__(self, label: str | None, key: str) -> None:
         # None if the handler is not tracked. It can then be blocked, but blocks nothing.
         self.label = label
         self.key = key
+        # The place of its record in the handler table, if it has one.
+        self.offset: int | None = None
 
 
 class Registry:
@@ -50,6 +58,9 @@ class Registry:
         # The callbacks of held commands, and their keys.
         self._watchers: dict[Callable[[], None], str] = {}
         self._has_overflowed = False
+        self._table = HandlerTable()
+        # The offsets of interrupted handlers whose end is not in the table yet.
+        self._interrupted: list[int] = []
 
     def start(self, handler: Handler, on_change: Callable[[], None] | None = None) -> list[str]:
         """Starts `handler` unless it is blocked. Returns the labels of the oldest handlers that block it.
@@ -57,12 +68,14 @@ class Registry:
         If it is blocked, `on_change` is called once, in any thread, when another attempt may succeed.
         """
         with self._lock:
+            self._end_interrupted()
             blockers = self._blockers(handler.key)
             if blockers:
                 if on_change is not None:
                     self._watchers[on_change] = handler.key
                 return [blocker.label for blocker in blockers[:MAX_LISTED] if blocker.label]
             if handler.label is not None:
+                handler.offset = self._table.write_start(handler.label, handler.key)
                 self._running[handler] = handler.label
                 self._blocking[handler.key] = handler
                 if len(self._running) > MAX_RUNNING:
@@ -77,10 +90,26 @@ class Registry:
             self.start(handler)
 
     def end(self, handler: Handler) -> None:
-        """Does nothing if `handler` is not running."""
+        """Does nothing if `handler` is not running.
+
+        An exiting server interrupts a handler with an exception such as `SystemExit` or `CancelledError`. The table
+        must then show that work was lost. An application can also raise these and go on, so the end is only put off:
+        until the next command or probe, or for `EXIT_DELAY`.
+        """
+        error = sys.exc_info()[1]
+        is_interrupted = error is not None and not isinstance(error, Exception)
+        needs_timer = False
         with self._lock:
-            self._running.pop(handler, None)
+            if self._running.pop(handler, None) is not None and handler.offset is not None:
+                if is_interrupted:
+                    needs_timer = not self._interrupted
+                    self._interrupted.append(handler.offset)
+                else:
+                    self._table.write_end(handler.offset)
             self._unblock(handler)
+            interrupted = self._interrupted
+        if needs_timer:
+            _call_unless_exiting(lambda: self._write_ends(interrupted))
 
     def unwatch(self, on_change: Callable[[], None]) -> None:
         with self._lock:
@@ -88,7 +117,18 @@ class Registry:
 
     def oldest_labels(self) -> list[str]:
         with self._lock:
+            self._end_interrupted()
             return list(islice(self._running.values(), MAX_LISTED))
+
+    def _end_interrupted(self) -> None:
+        if self._interrupted:
+            self._write_ends(self._interrupted)
+            self._interrupted = []  # The pending timer keeps the old list, so it ends no later handler too soon.
+
+    def _write_ends(self, offsets: list[int]) -> None:
+        with self._lock:
+            while offsets:
+                self._table.write_end(offsets.pop())
 
     def _blockers(self, key: str) -> list[Handler]:
         if key == ANY_KEY:
@@ -113,6 +153,23 @@ class Registry:
                 f"more than {MAX_RUNNING} handlers of commands are still running, so Decree no longer waits for the "
                 "oldest. Start long-lived work in a task or thread of its own."
             )
+
+
+def _call_unless_exiting(function: Callable[[], None]) -> None:
+    """Calls `function` after `EXIT_DELAY`, if the main thread is still running then."""
+
+    def call() -> None:
+        if threading.main_thread().is_alive():
+            function()
+
+    if sys.is_finalizing():
+        return
+    timer = threading.Timer(EXIT_DELAY, call)
+    timer.daemon = True
+    try:
+        Context().run(timer.start)  # The thread is not part of the command.
+    except RuntimeError:
+        pass  # The interpreter is exiting, or has no threads left.
 
 
 registry = Registry()

@@ -17,13 +17,13 @@ from .context import Request, Scope, command_scope
 from .infrastructure import is_infrastructure
 from .patching import replace_builtins
 from .polling import MAX_STALL, Reading
+from .ticking import detector
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-_FIRST_GENERATOR = 5
 # Code divides by a duration from `perf_counter`, so each read adds this many nanoseconds. Each module has its own
 # count, or a library's one-time work would change the durations that its caller measures.
 _TICK = 1000
@@ -35,7 +35,8 @@ _offset: int | None = None
 def note_command(request: Request) -> None:
     """Moves the clock outside commands to the epoch, and keeps it from showing less than a command's log time."""
     global _offset
-    if request.generator >= _FIRST_GENERATOR:
+    if request.capabilities.monotonic_clock:
+        detector.note_move()
         system = real_time.monotonic_ns()
         offset = real_time.time_ns() - system if _offset is None else _offset
         _offset = max(offset, request.time - system)
@@ -49,7 +50,10 @@ def following_caller() -> str | None:
     if frame is None:
         return None
     module = str(frame.f_globals.get("__name__"))
-    return None if is_infrastructure(module) else module
+    if is_infrastructure(module):
+        return None
+    detector.note_read(frame)
+    return module
 
 
 def has_moved() -> bool:
@@ -75,7 +79,7 @@ def nanoseconds() -> int:
 
 def _following_scope() -> Scope | None:
     scope = command_scope()
-    return scope if scope is not None and scope.request.generator >= _FIRST_GENERATOR else None
+    return scope if scope is not None and scope.request.capabilities.monotonic_clock else None
 
 
 def _counter_nanoseconds(module: str) -> int:

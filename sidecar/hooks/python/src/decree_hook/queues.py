@@ -74,6 +74,8 @@ def _is_worker(queue: object, scope: Scope, sender: Scope, item: object) -> bool
     own, other = scope.request, sender.request
     if scope.source is NEW_THREAD or not own.in_flight:
         return True
+    if own.is_replay_read or other.is_replay_read:
+        return False
     if not (own.may_overlap and other.is_command and other.ended > own.began):
         return False
     # In serial delivery, a worker is recognized by outliving its command. With overlap, that command may still run.

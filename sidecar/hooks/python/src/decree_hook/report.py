@@ -1,8 +1,11 @@
-"""Writes the hook's warnings to the application's standard error."""
+"""Writes the hook's warnings to the application's standard error, and for the agent's status."""
 
 from __future__ import annotations
 
+import os
 import sys
+
+from . import files
 
 
 def warn(message: str) -> None:
@@ -11,3 +14,14 @@ def warn(message: str) -> None:
         sys.stderr.write(f"decree: warning: {message}\n")
     except (AttributeError, OSError, ValueError):
         pass  # The process has no standard error.
+
+
+def publish(kind: str, message: str) -> None:
+    """Has the agent report `HookWarning` for the next hour. Replaces an earlier message of the same `kind`."""
+    path = files.path("status", f"warning-{kind}")
+    try:
+        with open(path, "wb") as file:
+            file.write(message.encode(errors="replace"))
+        os.chmod(path, 0o644)
+    except OSError:
+        pass  # The caller also writes the message to standard error.

@@ -27,7 +27,7 @@ _running: dict[int, _Job] = {}
 def current_sequencer() -> Sequencer | None:
     """Returns the sequencer for work that the calling code starts, or None if its result is not ordered."""
     scope = command_scope()
-    if scope is None or scope.request.generator < 4:
+    if scope is None or not scope.request.capabilities.ordered_results:
         return None
     asyncio = sys.modules.get("asyncio")
     loop = asyncio and asyncio._get_running_loop()

@@ -7,6 +7,7 @@ from functools import partial
 
 from .clock import now, real_time
 from .context import command_scope
+from .databases import note_connection
 from .entropy import for_secrets, for_simulation
 from .patching import replace_builtins
 
@@ -156,6 +157,7 @@ def patch_sqlite(module: Any) -> None:
 
     def connect(_: object, /, *args: Any, **kwargs: Any) -> Any:
         connection = real_connect(*args, **kwargs)
+        note_connection(args[0] if args else kwargs.get("database"))
         if isinstance(connection, connection_class):
             create_function = partial(connection_class.create_function, connection)
             create_function("random", 0, _random)

@@ -71,7 +71,9 @@ def _with_repeatable_hash(base: Any) -> Any:
 def _constructor(loop: Any, options: dict[str, Any]) -> Callable[..., Any] | None:
     """Returns what creates a task with a repeatable hash, or None if the loop must create the task."""
     scope = command_scope()
-    if scope is None or scope.request.generator < 4 or loop.get_task_factory() is not None or loop.is_closed():
+    if scope is None or not scope.request.capabilities.task_hashes:
+        return None
+    if loop.get_task_factory() is not None or loop.is_closed():
         return None
     if "context" in options and sys.version_info < (3, 11):
         return None  # Only uvloop has this option there.

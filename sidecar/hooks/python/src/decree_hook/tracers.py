@@ -30,7 +30,7 @@ def is_tracer(module: object) -> bool:
 def caller_scope() -> Scope | None:
     """Returns the scope whose clock and randomness the calling code gets."""
     scope = command_scope()
-    if scope is None or not process.traced or scope.request.generator == 1:
+    if scope is None or not process.traced or not scope.request.capabilities.real_tracers:
         return scope
     frame = sys._getframe(1).f_back
     while frame is not None:

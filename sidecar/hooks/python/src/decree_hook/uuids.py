@@ -39,7 +39,8 @@ def _gregorian(scope: Scope, node: int | None, clock_seq: int | None) -> tuple[i
     entropy = stream(scope)
     drawn = entropy.integer("uuid", 8)
     # With a given node, too few random bits remain to keep the UUIDs of different tasks apart.
-    ticks = (entropy if node is None or scope.request.generator == 1 else scope.request.entropy).shared(_ticks)
+    shares_ticks = node is not None and scope.request.capabilities.task_entropy
+    ticks = (scope.request.entropy if shares_ticks else entropy).shared(_ticks)
     node = drawn & (1 << 48) - 1 | _MULTICAST if node is None else node
     clock_seq = drawn >> 48 if clock_seq is None else clock_seq
     if not 0 <= node < 1 << 48:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from .clock import advance, keep_real_time
 from .context import command_scope
 from .patching import replace_builtins, replaces
+from .ticking import detector
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ def patch_wait(
         seconds = args[position] if len(args) > position else kwargs.get(keyword)
         scope = None if seconds is None else command_scope()
         if scope is None:
+            detector.note_wait(seconds)
             return original(*args, **kwargs)
         try:
             result = original(*args, **kwargs)
@@ -47,6 +49,7 @@ def patch_select(module: Any) -> None:
     original = module.select
 
     def select(_: object, readers: Any, writers: Any, errors: Any, timeout: float | None = None, /) -> Any:
+        detector.note_wait(timeout)
         ready = original(readers, writers, errors, timeout)
         if not any(ready):
             advance(command_scope(), timeout)

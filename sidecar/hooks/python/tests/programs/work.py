@@ -29,7 +29,7 @@ class Work:
         return not self.path.with_suffix(".gate").exists()
 
     def end(self):
-        self.path.with_suffix(".ended").touch()
+        self.path.with_suffix(".ended").write_text(str(time.time()))
         if self.action == "fail-late":
             raise RuntimeError("the test asked for a failure after the response")
 

@@ -25,7 +25,7 @@ def warn(module: str, values: str) -> None:
 
 def random_bytes(scope: Scope, size: int) -> bytes:
     """From generator 2 on, these are the bytes of `os.urandom`, which the libraries' pure-Python versions call."""
-    return caller_stream(scope).draw("native" if scope.request.generator == 1 else "bytes", size)
+    return caller_stream(scope).draw("bytes" if scope.request.capabilities.native_urandom else "native", size)
 
 
 def correct_results(module: Any, corrections: dict[str, Callable[..., Any]]) -> None:

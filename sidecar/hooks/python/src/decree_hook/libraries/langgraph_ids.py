@@ -49,7 +49,7 @@ def patch_checkpoint_ids(module: Any) -> None:
     @replaces(module, "uuid6")
     def uuid6(*args: Any, **kwargs: Any) -> Any:
         scope = command_scope()
-        if scope is None or scope.request.generator == 1:
+        if scope is None or not scope.request.capabilities.ordered_ids:
             return original(*args, **kwargs)
         request, name = scope.request, _conversation()
         time = request.time // 100 + GREGORIAN_OFFSET + crc32(name.encode(errors="replace")) % _TICKS_PER_MILLISECOND

@@ -27,7 +27,7 @@ def patch_uuids(module: Any) -> None:
         @replaces(module, f"uuid{version}")
         def function(*args: Any, **kwargs: Any) -> Any:
             scope = caller_scope()
-            if scope is None or scope.request.generator == 1:
+            if scope is None or not scope.request.capabilities.ordered_ids:
                 return original(*args, **kwargs)
             return cls(int=generate(scope, version, *args, **kwargs))
 

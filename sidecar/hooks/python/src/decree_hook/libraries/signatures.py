@@ -30,10 +30,10 @@ def _nonce(order: int, private_key: int, digest: bytes) -> int | None:
     scope = command_scope()
     if scope is None:
         return None
-    if scope.request.generator < 5:
+    if not scope.request.capabilities.signature_nonces:
         _warn_once(
             "a command signed under a generator that can repeat nonces. "
-            "Set app.deterministic.generator to 5, and then rotate the signing key."
+            "Set app.deterministic.generator to 5 or later, and then rotate the signing key."
         )
         return None
     # The entropy retains the stream's name, which should not contain the key.

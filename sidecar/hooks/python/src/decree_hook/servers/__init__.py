@@ -9,6 +9,7 @@ import re
 from hmac import compare_digest
 
 from .. import identity
+from ..capabilities import BY_GENERATOR
 from ..context import Request, Scope, current, process
 from ..generator import Entropy
 from ..handlers import Handler, registry
@@ -21,12 +22,13 @@ if TYPE_CHECKING:
 
 HEADER = "decree-hook"
 PROBE_PATH = "/.decree/hook"
-SUPPORTED_VERSIONS = "1,2,3,4,5"
+SUPPORTED_VERSIONS = ",".join(BY_GENERATOR)
 # The number of bytes to read at a time from the body of a refused request.
 DRAIN_SIZE = 1 << 16
 
 _COMMAND = re.compile(
-    r"(?P<generator>[1-5]) (?P<position>[0-9]{1,20}|load) (?P<time>[0-9]{1,20}) (?P<entropy>[0-9a-fA-F]{64})"
+    f"(?P<generator>{'|'.join(BY_GENERATOR)})"
+    r" (?P<position>[0-9]{1,20}|load|read) (?P<time>[0-9]{1,20}) (?P<entropy>[0-9a-fA-F]{64})"
     r"(?: (?P<process>[!-~]+) (?P<label>[!-~]+) (?P<key>[!-~]+) (?P<wait>[0-9]{1,20}|release))?"
 )
 
@@ -81,7 +83,7 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | Reply | Bl
             command = _COMMAND.fullmatch(fields)
             if command and command["process"] is None:
                 return _start(command, None)
-            if command and command["generator"] == "5":
+            if command and BY_GENERATOR[command["generator"]].handlers:
                 return _admit(command)
             kind, _, expected = fields.partition(" ")
             if kind == "probe" and method == "GET" and path.endswith(PROBE_PATH) and process.healthy:
@@ -120,10 +122,14 @@ def _admit(command: re.Match[str]) -> Request | Reply | Blocked:
 
 
 def _start(command: re.Match[str], handler: Handler | None) -> Request:
-    position = None if command["position"] == "load" else int(command["position"])
+    position = int(command["position"]) if command["position"].isdigit() else None
     entropy = Entropy(bytes.fromhex(command["entropy"]))
-    request = Request.command(int(command["generator"]), position, int(command["time"]) * 1_000_000, entropy)
+    request = Request.command(BY_GENERATOR[command["generator"]], position, int(command["time"]) * 1_000_000, entropy)
     request.handler = handler
+    if command["position"] == "read":
+        request.is_replay_read = True
+    else:
+        request.supersede_previous()
     note_command(request)
     return request
 

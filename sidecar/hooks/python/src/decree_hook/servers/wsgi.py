@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from ..context import Request, Scope, current
-from ..handlers import Handler, registry
+from ..context import Request, Scope, current, run_in
+from ..handlers import registry
 from ..patching import replaces
 from . import DRAIN_SIZE, PROBE_PATH, Blocked, Reply, begin, finish
 from .holding import hold_thread
@@ -63,16 +63,18 @@ class _SizedBody(_Body):
         return len(self._body)
 
 
-def _end_on_close(file_wrapper: Any, handler: Handler) -> None:
+def _end_on_close(file_wrapper: Any, request: Request, scope: Scope | None) -> None:
     """Closing a file can run the application's code. Django sends `request_finished` there."""
     real_close = getattr(file_wrapper, "close", None)
 
     def close() -> None:
+        if scope is not None:
+            request.responded = True
         try:
             if real_close is not None:
-                real_close()
+                run_in(scope, real_close)
         finally:
-            registry.end(handler)
+            finish(request)
 
     file_wrapper.close = close
 
@@ -117,9 +119,12 @@ class _Application:
             return body
         # The server recognizes its own file wrapper, and sends the file directly.
         if isinstance(file_wrapper, type) and isinstance(body, file_wrapper):
+            if request.is_command and request.capabilities.handler_calls:
+                _end_on_close(body, request, scope)
+                return body
             request.finish()
             if request.handler is not None:
-                _end_on_close(body, request.handler)
+                _end_on_close(body, request, None)
             return body
         return (_SizedBody if hasattr(body, "__len__") else _Body)(body, request, scope)
 
