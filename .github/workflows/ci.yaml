@@ -40,6 +40,12 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest@0.9.132
+      # This shard tests the hooks on conda-forge's runtimes.
+      - uses: mamba-org/setup-micromamba@v2
+        if: inputs.shard == 'applications'
+        with:
+          micromamba-binary-path: ${{ runner.tool_cache }}/micromamba/micromamba
+          init-shell: none
       - name: Free disk space and load kernel modules
         run: |
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet
@@ -57,7 +63,7 @@ jobs:
         env:
           SHARD: ${{ inputs.shard }}
         run: |
-          tools="$(go env GOROOT)/bin:$(dirname "$(command -v node)")"
+          tools="$(go env GOROOT)/bin:$(dirname "$(command -v node)"):$RUNNER_TOOL_CACHE/micromamba"
           docker run --rm --init --privileged --cgroupns=host --network=host \
             --volume /var/lib/decree-bed --volume /lib/modules:/lib/modules:ro \
             --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/checkout" --workdir /checkout \

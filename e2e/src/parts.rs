@@ -22,7 +22,7 @@ use anyhow::{Context, Result, anyhow};
 use decree_start::machine::can_install_packages;
 
 use cache::Recipe;
-use conda::CondaPart;
+use conda::{CondaPart, CondaRuntime};
 use go::GoPart;
 use helm::Helm;
 use progress::Progress;
@@ -188,9 +188,39 @@ impl Parts {
             .join("bin/python"))
     }
 
+    /// Like [`Self::ensure_python_hook_tools`], on the newest Python of conda-forge.
+    pub fn ensure_newest_python_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
+        let interpreter = self.ensure_runtime(&conda::NEWEST_PYTHON, progress)?.join("bin/python");
+        let environment = self.ensure_part(&python::newest_hook_tools_recipe(), progress, |context| {
+            python::build_environment_of(context, &interpreter)
+        })?;
+        Ok(environment.join("bin/python"))
+    }
+
+    /// Only the newest Node.js of conda-forge. Returns the directory with `node` and `npm`.
+    pub fn ensure_newest_node(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_runtime(&conda::NEWEST_NODE, progress)?.join("bin"))
+    }
+
+    /// Only the newest JDK of conda-forge. Returns its `JAVA_HOME`.
+    pub fn ensure_newest_jdk(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_runtime(&conda::NEWEST_JDK, progress)?.join("lib/jvm"))
+    }
+
+    fn ensure_runtime(&self, runtime: &CondaRuntime, progress: &Progress) -> Result<PathBuf> {
+        let recipe = runtime.recipe();
+        let directory = directory(&self.cache, &recipe);
+        self.ensure_part(&recipe, progress, |context| runtime.install(context, &directory))
+    }
+
     /// Only the Python agent frameworks of the manual's recipes. Returns their virtual environment.
     pub fn ensure_python_frameworks(&self, progress: &Progress) -> Result<PathBuf> {
         self.ensure_part(&python::frameworks_recipe(), progress, python::build_environment)
+    }
+
+    /// Only Chroma, LanceDB and FAISS. Returns their virtual environment.
+    pub fn ensure_python_stores(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::stores_recipe(), progress, python::build_environment)
     }
 
     /// Only the npm packages of the manual's recipes. Returns their `node_modules`.

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -65,6 +66,24 @@ pub(super) const MDBOOK: CondaPart =
 pub(super) const LYCHEE: CondaPart =
     CondaPart { name: "lychee-conda", version: "0.23.0", packages: &["lychee"], programs: &["lychee"] };
 
+/// A language's runtime, which needs its whole conda environment.
+#[derive(Debug)]
+pub(super) struct CondaRuntime {
+    name: &'static str,
+    package: &'static str,
+    version: &'static str,
+}
+
+// `README.md` and `sidecar/hooks/README.md` name these versions.
+pub(super) const NEWEST_PYTHON: CondaRuntime =
+    CondaRuntime { name: "newest-python", package: "python", version: "3.15.1" };
+
+pub(super) const NEWEST_NODE: CondaRuntime =
+    CondaRuntime { name: "newest-node", package: "nodejs", version: "26.10.0" };
+
+pub(super) const NEWEST_JDK: CondaRuntime =
+    CondaRuntime { name: "newest-jdk", package: "openjdk", version: "25.0.2" };
+
 /// Whether `micromamba` is in one of the directories of `path`, a value of `PATH`.
 pub(super) fn is_available(path: &OsStr) -> bool {
     std::env::split_paths(path).any(|directory| {
@@ -97,6 +116,24 @@ impl CondaPart {
                 .map(drop)
                 .with_context(|| format!("copy {program} out of its conda package"))
         })
+    }
+}
+
+impl CondaRuntime {
+    pub(super) fn recipe(&self) -> Recipe {
+        Recipe { name: self.name, version: self.version, files: Vec::new(), flags: Vec::new() }
+    }
+
+    /// Installs the environment. Its files contain absolute paths, so this needs the part's final `directory`.
+    pub(super) fn install(&self, context: &BuildContext<'_>, directory: &Path) -> Result<()> {
+        let environment = context.source.join("environment");
+        let mut create = Command::new(MICROMAMBA);
+        create.args(["create", "--yes", "--no-pyc", "--override-channels", "--channel", "conda-forge"]);
+        create.arg("--prefix").arg(&environment).arg("--relocate-prefix").arg(directory);
+        context
+            .run(create.arg(format!("{}=={}", self.package, self.version)))
+            .with_context(|| format!("install {} (requires {MICROMAMBA} on PATH)", self.package))?;
+        fs::rename(environment, context.output).context("move the environment into the part")
     }
 }
 

@@ -1,10 +1,12 @@
 //! Python packages: a standard Kafka client, Django, and what runs and checks the Python hook and the manual's examples.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
 use super::cache::{BuildContext, Recipe};
+use super::conda;
 
 /// A Kafka client, and the CloudEvents SDK with its dependencies.
 const CLIENT: [&str; 5] =
@@ -36,15 +38,30 @@ pub(super) fn frameworks_recipe() -> Recipe {
     Recipe { name: "python-frameworks", version: "1", files, flags: Vec::new() }
 }
 
+pub(super) fn stores_recipe() -> Recipe {
+    let files = vec![("requirements.txt", include_str!("../../tests/e2e/applications/stores.txt"))];
+    Recipe { name: "python-stores", version: "1", files, flags: Vec::new() }
+}
+
 pub(super) fn hook_tools_recipe() -> Recipe {
     let files = vec![("requirements.txt", include_str!("../../../sidecar/hooks/python/requirements.txt"))];
     Recipe { name: "python-hook-tools", version: "2", files, flags: Vec::new() }
 }
 
+pub(super) fn newest_hook_tools_recipe() -> Recipe {
+    let flags = vec![conda::NEWEST_PYTHON.recipe().directory()];
+    Recipe { name: "hook-tools-on-newest-python", flags, ..hook_tools_recipe() }
+}
+
 /// Creates a virtual environment, for programs that set `PYTHONPATH` themselves.
 pub(super) fn build_environment(context: &BuildContext<'_>) -> Result<()> {
-    context.run(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(context.output))?;
-    let mut pip = Command::new("python3");
+    build_environment_of(context, Path::new("python3"))
+}
+
+/// Like [`build_environment`], with another interpreter.
+pub(super) fn build_environment_of(context: &BuildContext<'_>, python: &Path) -> Result<()> {
+    context.run(Command::new(python).args(["-m", "venv", "--without-pip"]).arg(context.output))?;
+    let mut pip = Command::new(python);
     pip.args(["-m", "pip", "--python"]).arg(context.output.join("bin/python"));
     pip.args(["install", "--quiet", "--only-binary=:all:", "--requirement=requirements.txt"]);
     context

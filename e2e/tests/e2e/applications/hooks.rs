@@ -1,6 +1,7 @@
 //! Runs the linters, type checkers and unit tests of the hooks in `sidecar/hooks/`.
 
-use std::path::Path;
+use std::env;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -28,22 +29,31 @@ fn run(command: &mut Command) -> Result<()> {
 }
 
 fn python(commands: &[&[&str]]) -> Result<()> {
+    python_on(&Parts::locate()?.ensure_python_hook_tools(&Progress::new())?, commands)
+}
+
+fn python_on(python: &Path, commands: &[&[&str]]) -> Result<()> {
     let hook = copy("python")?;
     let parts = Parts::locate()?;
-    let python = parts.ensure_python_hook_tools(&Progress::new())?;
     commands.iter().try_for_each(|arguments| {
         let mut command = Command::new("timeout");
-        command.arg("600").arg(&python).arg("-m").args(*arguments);
+        command.arg("600").arg(python).arg("-m").args(*arguments);
         run(command.envs(parts.mypy_cache("hook")).current_dir(&hook))
     })
 }
 
-fn npm(scripts: &[&str]) -> Result<()> {
+/// Prefers the `node` and `npm` in `node_directory`.
+fn npm(node_directory: Option<PathBuf>, scripts: &[&str]) -> Result<()> {
+    let inherited = env::var_os("PATH").unwrap_or_default();
+    let path = env::join_paths(node_directory.into_iter().chain(env::split_paths(&inherited)))?;
     let hook = copy("node")?;
     let tools = Parts::locate()?.ensure_node_hook_tools(&Progress::new())?;
     std::os::unix::fs::symlink(tools, hook.path().join("node_modules"))?;
     scripts.iter().try_for_each(|script| {
-        run(Command::new("timeout").args(["600", "npm", "run", script]).current_dir(&hook))
+        run(Command::new("timeout")
+            .args(["1800", "npm", "run", script])
+            .env("PATH", &path)
+            .current_dir(&hook))
     })
 }
 
@@ -70,13 +80,13 @@ fn the_python_hook_passes_its_unit_tests() -> Result<()> {
 #[test]
 #[ignore = "needs ESLint and TypeScript: cargo verify"]
 fn the_node_hook_passes_the_linter_and_the_type_checker() -> Result<()> {
-    npm(&["lint", "typecheck"])
+    npm(None, &["lint", "typecheck"])
 }
 
 #[test]
 #[ignore = "needs npm packages: cargo verify"]
 fn the_node_hook_passes_its_unit_tests() -> Result<()> {
-    npm(&["test"])
+    npm(None, &["test"])
 }
 
 #[test]
@@ -89,4 +99,26 @@ fn the_java_hook_passes_the_formatter_the_linter_and_its_quick_tests() -> Result
 #[ignore = "needs a JDK and Java servers: cargo verify --full"]
 fn the_java_hook_passes_its_slow_tests() -> Result<()> {
     maven(&["--activate-profiles", "full"])
+}
+
+#[test]
+#[ignore = "needs micromamba: cargo verify --full"]
+fn the_python_hook_passes_on_the_newest_python() -> Result<()> {
+    let python = Parts::locate()?.ensure_newest_python_hook_tools(&Progress::new())?;
+    python_on(&python, &[&["mypy"], &["pytest", "--quiet", "--tb=short"]])
+}
+
+#[test]
+#[ignore = "needs micromamba and npm packages: cargo verify --full"]
+fn the_node_hook_passes_on_the_newest_node() -> Result<()> {
+    let node = Parts::locate()?.ensure_newest_node(&Progress::new())?;
+    npm(Some(node), &["lint", "typecheck", "test"])
+}
+
+/// As in a release, the oldest supported JDK compiles the hook. The applications run on the newest.
+#[test]
+#[ignore = "needs micromamba, a JDK and Java servers: cargo verify --full"]
+fn the_java_hook_passes_on_the_newest_jdk() -> Result<()> {
+    let jdk = Parts::locate()?.ensure_newest_jdk(&Progress::new())?;
+    maven(&["--activate-profiles", "full", &format!("-Dhook.jdk={}", jdk.display())])
 }
