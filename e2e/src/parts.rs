@@ -181,6 +181,11 @@ impl Parts {
         self.ensure_part(&python::payments_recipe(), progress, python::build_payments)
     }
 
+    /// Only what the triage example downloads. Returns a directory with `packages` and the model `minilm`.
+    pub fn ensure_triage(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::triage_recipe(), progress, python::build_triage)
+    }
+
     /// Only the tools and libraries that check the Python hook. Returns the interpreter that has them.
     pub fn ensure_python_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
         Ok(self

@@ -33,6 +33,22 @@ pub(super) fn build_payments(context: &BuildContext<'_>) -> Result<()> {
     install(context, &["--requirement", &context.source.join("requirements.txt").to_string_lossy()])
 }
 
+pub(super) fn triage_recipe() -> Recipe {
+    let files = vec![("requirements.txt", include_str!("../../../docs/examples/triage/requirements.txt"))];
+    Recipe { name: "triage-example", version: "1", files, flags: Vec::new() }
+}
+
+pub(super) fn build_triage(context: &BuildContext<'_>) -> Result<()> {
+    let packages = context.output.join("packages");
+    let mut pip = Command::new("python3");
+    pip.args(["-m", "pip", "install", "--quiet", "--only-binary=:all:", "--requirement=requirements.txt"]);
+    context.run(pip.arg("--target").arg(&packages).current_dir(context.source))?;
+    let mut download = Command::new(packages.join("bin/hf"));
+    download.args(["download", "Xenova/all-MiniLM-L6-v2", "tokenizer.json", "onnx/model.onnx"]);
+    download.arg("--local-dir").arg(context.output.join("minilm")).env("PYTHONPATH", &packages);
+    context.run(&mut download).context("download the model from Hugging Face")
+}
+
 pub(super) fn frameworks_recipe() -> Recipe {
     let files = vec![("requirements.txt", include_str!("../../../docs/examples/recipes/requirements.txt"))];
     Recipe { name: "python-frameworks", version: "1", files, flags: Vec::new() }
