@@ -347,6 +347,8 @@ pub mod reason {
     pub const LATE_CALL: &str = "LateCall";
     /// The application responded with a server error to a command that the log records as a success.
     pub const WRITE_MISSING: &str = "WriteMissing";
+    /// The application's snapshot volume has little free space.
+    pub const DATA_VOLUME_NEARLY_FULL: &str = "DataVolumeNearlyFull";
     /// The application's port expects TLS.
     pub const APPLICATION_USES_TLS: &str = "ApplicationUsesTls";
     /// The application needs the hook of `app.deterministic`, and has not loaded it.

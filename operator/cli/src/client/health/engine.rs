@@ -24,6 +24,7 @@ const WARNINGS: &[&str] = &[
     "Changing",
     "ConditionalWritesUnsupported",
     "CredentialsDropped",
+    "DataVolumeNearlyFull",
     "Deleting",
     "DrainsBlocked",
     "DurabilityFixed",
