@@ -359,7 +359,6 @@ paths:
       operationId: incrementCounter
       tags: [counters]
       summary: Add to a counter
-      description: While Redis is unavailable, the response is 202, and the update is only on the sidecar's disk.
       requestBody:
         required: true
         content:
@@ -526,6 +525,7 @@ components:
         | 404 `not-found` | The route, upstream or feature does not exist, or the class has no proxy. |
         | 405 `method-not-allowed` | See the `Allow` header. |
         | 408 `body-late` | The body arrived too slowly. |
+        | 409 `call-after-handler` | A recorded call came [after its handler had ended](../how-to/upstreams.md#calls-after-the-response). |
         | 409 `id-reused` | A command with [different content](../guarantees.md#exactly-once-application) has this ID. If this is a retry, do not resend it under another. |
         | 409 `limit-reached` | A [limit on counters and sets](limits.md#counters-and-sets) was reached. |
         | 409 `refused` | The export, the import or the request to a subscription is not possible. |
@@ -852,6 +852,8 @@ components:
         waiting: {type: array, items: {$ref: "#/components/schemas/ListedEvent"}}
         refused: {type: array, items: {$ref: "#/components/schemas/ListedEvent"}, description: Newest first.}
         unlisted: {type: integer, format: int64, description: The number of earlier refused events.}
+        unconfirmed: {type: integer, format: int64, description: "The number of this agent's events that wait for a majority."}
+        unconfirmedProblem: {type: string, nullable: true, description: Why they are stalled.}
 
     ListedEvent:
       type: object
@@ -957,6 +959,7 @@ components:
         | `localApiRestricted` | `true` if the sidecar enforces `spec.restrictLocalApi`. |
         | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A new pod is `prepared` once it has fetched the newest snapshot. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
         | `withoutKey` | Commands that [had no key](keys.md#requests-without-a-key): for each `reason` and `rule` (an index from 0), a `message`, their `count` and the latest `position`. |
+        | `uncheckedCredentials` | In a class without `authorize`, the credential headers that were removed from commands whose status showed no denial. |
         | `instance` | A number that changes when the application restarts. A request for a resync names it. |
         | `resyncObstacle` | Why a resync cannot take this agent's state now, if it cannot |
         | `document` | The sidecar configuration: whether it is loaded (`known`), its error (`trouble`), and the log's `topic` and `topicId`. |
@@ -977,6 +980,7 @@ components:
         | `replica.counts`, `.tally` | Entry and delivery counters, as in the metrics. |
         | `group` | Raft backend: this `member`, and its view of `incarnation`, `role`, `leader`, `term`, `committed` and `members`. |
         | `group.first` | Raft index of the first entry that this member has not purged. |
+        | `group.certificateExpires` | When a standalone member's certificate expires, in RFC 3339. |
         | `group.published`, `.ingested` | Leader only: progress on the decisions and proposals topics. |
         | `proposals` | `outstanding` commands, their `limit`, and how many of them are `queued` before the log. `unrecorded` is set while the log lacks the status of a command that this agent has just acknowledged. |
         | `heartbeats` | `sequence` of the last accepted heartbeat, and the error (`trouble`) if the latest one failed. |

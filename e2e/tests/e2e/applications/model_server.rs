@@ -9,9 +9,10 @@ use decree_e2e::parts::progress::Progress;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::session::{Session, until};
-use super::{problems, save, send, start, state_hashes, wait_state_changed};
+use super::{problems, send, start, state_hashes, wait_state_changed};
 
-const HEADING: &str = "## Example: a Python model server";
+const APPLICATION: &str = include_str!("../../../../docs/examples/model-server/app.py");
+const ENGINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/model-server/engine.yaml");
 const SAMPLE: &str = r#"{"customer": "a", "features": {"late": 1}, "label": 1}"#;
 
 pub(super) fn python_tools() -> Result<std::path::PathBuf> {
@@ -22,7 +23,7 @@ pub(super) fn python_tools() -> Result<std::path::PathBuf> {
 
 /// Runs the example with `options` for `decree dev`.
 fn serve(directory: &Path, options: &[&str]) -> Result<Session> {
-    save(directory, HEADING, "python")?;
+    std::fs::write(directory.join("app.py"), APPLICATION)?;
     let path = format!("{}:{}", python_tools()?.display(), directory.display());
     let script = format!(r#"PYTHONPATH="$PYTHONPATH:{path}" exec python3 -m gunicorn "$@""#);
     let command = ["--", "sh", "-c", &script, "sh", "--workers=1", "--threads=4"];
@@ -33,7 +34,7 @@ fn serve(directory: &Path, options: &[&str]) -> Result<Session> {
 #[ignore = "needs gunicorn: cargo verify"]
 fn an_exhausted_quota_does_not_block_other_customers_and_a_killed_worker_is_detected() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let options = ["-f", &save(directory.path(), HEADING, "yaml")?];
+    let options = ["-f", ENGINE];
     let mut session = serve(directory.path(), &options)?;
     let train =
         |session: &Session, sample: &str| Ok(send(&session.url, "POST", "/train", &[], sample)?.status);
@@ -110,7 +111,8 @@ fn generator_5_ends_the_warning_that_older_commands_raise() -> Result<()> {
 fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let tools = python_tools()?;
-    let source = save(directory.path(), HEADING, "python")?;
+    let source = directory.path().join("app.py");
+    std::fs::write(&source, APPLICATION)?;
     let mut ruff = Command::new(tools.join("bin/ruff"));
     let mut mypy = Command::new("python3");
     mypy.envs(Parts::locate()?.mypy_cache("model-server"));

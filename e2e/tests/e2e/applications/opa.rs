@@ -6,8 +6,9 @@ use decree_e2e::parts::progress::Progress;
 use serde_json::json;
 
 use super::session::until;
-use super::{save, send, start, state_hashes, wait_state_changed};
+use super::{send, start, state_hashes, wait_state_changed};
 
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/opa");
 const WRITER: (&str, &str) = ("authorization", "Bearer writer-token");
 const READER: (&str, &str) = ("authorization", "Bearer reader-token");
 
@@ -17,8 +18,8 @@ fn authenticated_large_and_form_requests_work_and_a_direct_write_is_noticed() ->
     let parts = Parts::locate()?;
     let directory = tempfile::tempdir()?;
     parts.ensure_opa(&Progress::new())?;
-    let manifests = save(directory.path(), "## Example: OPA", "yaml")?;
-    let policy = save(directory.path(), "## Example: OPA", "rego")?;
+    let manifests = format!("{EXAMPLE}/engine.yaml");
+    let policy = format!("{EXAMPLE}/authz.rego");
     let opa = parts.opa_binary().display().to_string();
     let command = "env WRITER_TOKEN=writer-token READER_TOKEN=reader-token";
     let flags = "run --server --addr=127.0.0.1:{port} --authentication=token --authorization=basic \

@@ -17,6 +17,7 @@ use super::session::{Session, until};
 use super::{problems, readers, start};
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/upstreams.md");
+const APPLICATION: &str = include_str!("../../../../docs/examples/conversation/app.py");
 const KEY: &str = "Bearer only-for-the-sidecar";
 const QUESTIONS: usize = 10;
 
@@ -73,7 +74,7 @@ fn each_request_makes_one_call_and_a_rebuild_or_restart_makes_none() -> Result<(
     let [engine, app] =
         ["engine.yaml", "app.py"].map(|name| directory.path().join(name).display().to_string());
     std::fs::write(&engine, guides::block(guides::after(GUIDE, "Record calls")?, "yaml")?)?;
-    std::fs::write(&app, guides::block(GUIDE, "python")?)?;
+    std::fs::write(&app, APPLICATION)?;
     let (url, completions) = serve_model()?;
     let flags = [
         format!("-f{engine}"),
@@ -122,7 +123,7 @@ fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let parts = Parts::locate()?;
     let python = parts.ensure_python_hook_tools(&Progress::new())?;
-    std::fs::write(directory.path().join("app.py"), guides::block(GUIDE, "python")?)?;
+    std::fs::write(directory.path().join("app.py"), APPLICATION)?;
     for check in [["ruff", "check"], ["mypy", "--strict"]] {
         let mut command = Command::new(&python);
         command.arg("-m").args(check).arg("app.py").envs(parts.mypy_cache("recorded-calls"));

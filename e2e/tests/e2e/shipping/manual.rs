@@ -17,21 +17,8 @@ use super::tools;
 const SOURCE_DIRECTORIES: [&str; 4] = ["charts", "crds", "operator", "sidecar"];
 const SOURCE_EXTENSIONS: [&str; 5] = ["json", "rs", "tpl", "txt", "yaml"];
 
-/// Links that released programs and charts print, besides those to the troubleshooting page.
-const RELEASED_LINKS: [&str; 12] = [
-    "docs/how-to/adopt.md",
-    "docs/how-to/backup.md",
-    "docs/how-to/connect-an-application.md#network-policies",
-    "docs/how-to/install.md#network-access",
-    "docs/how-to/kafka.md",
-    "docs/how-to/monitor.md",
-    "docs/how-to/production.md",
-    "docs/how-to/pulsar.md",
-    "docs/how-to/quotas.md",
-    "docs/how-to/raft.md#move-to-persistent-volumes",
-    "docs/how-to/release.md",
-    "docs/how-to/standalone.md",
-];
+/// Links that released programs and charts have in their messages, `--help` and CRDs. Never remove one.
+const RELEASED_LINKS: &str = include_str!("released_links.txt");
 
 #[test]
 #[ignore = "needs lychee: cargo verify"]
@@ -73,7 +60,7 @@ fn the_book_has_every_page_and_its_links_resolve() -> Result<()> {
 #[test]
 #[ignore = "needs lychee: cargo verify"]
 fn the_links_in_messages_and_charts_resolve() -> Result<()> {
-    let mut links = BTreeSet::from(RELEASED_LINKS.map(String::from));
+    let mut links: BTreeSet<_> = RELEASED_LINKS.lines().map(String::from).collect();
     for directory in SOURCE_DIRECTORIES {
         for file in files(&tools::path(directory), &SOURCE_EXTENSIONS)? {
             let text = String::from_utf8_lossy(&fs::read(file)?).into_owned();
