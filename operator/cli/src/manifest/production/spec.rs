@@ -5,7 +5,7 @@ use decree_crds::engine::deterministic::Runtime;
 use decree_crds::{DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::generator::in_status;
 use decree_operator::model::spellings::compares_files;
-use decree_wire::hook::GENERATOR_5;
+use decree_wire::hook::Capability;
 
 use crate::render::finding::Finding;
 
@@ -74,7 +74,7 @@ pub(super) fn generator(engine: &DecisionEngine, agent: &Agent) -> Option<Findin
     let hook = agent.app.deterministic.as_ref()?;
     let known = hook.generator.map(i32::unsigned_abs).or_else(|| in_status(engine, &agent.class));
     let has_default_image = engine.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
-    if known.map_or(has_default_image, |generator| generator >= GENERATOR_5) {
+    if known.map_or(has_default_image, |generator| Capability::SignatureNonces.is_in(generator)) {
         return None;
     }
     let name = &agent.class;
