@@ -19,8 +19,8 @@ const MARGIN: u32 = 2;
 /// Snapshots of blocks form two chains, each of which may be half dead. One more may be in progress.
 const MAX_BLOCK_COPIES: u64 = 5;
 /// Bytes of state per second of a handover's pause, with and without snapshots of blocks. See docs/benchmarks.md.
-const BLOCK_HANDOVER_RATE: u64 = 80 << 20;
-const WHOLE_HANDOVER_RATE: u64 = 32 << 20;
+const BLOCK_HANDOVER_RATE: u64 = 75 << 20;
+const WHOLE_HANDOVER_RATE: u64 = 25 << 20;
 /// The space that the kept copy of a volume leaves free.
 const COPY_RESERVE: u64 = 384 << 20;
 const SIZING_TABLE: &str = "docs/reference/limits.md#sizing";
