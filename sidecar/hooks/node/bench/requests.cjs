@@ -18,7 +18,7 @@ function sendRead(replica) {
 
 /** The hook tracks its handler, as it does behind a sidecar. */
 function sendCommand(replica) {
-  const value = `${commandHeader({ version: 5 })} - 7 * 1000`;
+  const value = `${commandHeader({ version: 6 })} - 7 * 1000`;
   const headers = { 'content-type': 'application/json', 'decree-hook': value };
   return replica.send({ method: 'POST', path: '/notes/1', headers }, '{"text":"Buy milk"}');
 }

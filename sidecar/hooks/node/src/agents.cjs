@@ -30,7 +30,7 @@ const AGENT_RULES = [
     // LangChain's copy of uuid, which spells infinity differently.
     marker: '.msecs',
     pattern: () => code`<state>\.msecs(?= \?\?= -1e400[^]{1,80}?<state>\.(?:nsecs|seq)\b)`,
-    rewrite: (_, { state }) => `${RUNTIME}.localObject(${state},2).msecs`,
+    rewrite: (_, { state }) => `${RUNTIME}.localObject(${state},"orderedIds").msecs`,
   },
 ];
 

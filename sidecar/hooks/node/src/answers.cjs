@@ -2,7 +2,7 @@
 'use strict';
 
 const { setImmediate } = require('node:timers');
-const { GENERATOR_VERSIONS } = require('./generator.cjs');
+const { GENERATOR_VERSIONS } = require('./capabilities.cjs');
 const { runningLabels } = require('./handlers.cjs');
 const { HEADER_NAME } = require('./header.cjs');
 const { THIS_PROCESS, isOtherRunning } = require('./identity.cjs');

@@ -31,7 +31,7 @@ function hookBranches() {
  */
 function fanOut(callback) {
   const parent = typeof callback === 'function' ? inheritedContext() : undefined;
-  if (parent === undefined || parent.command.version === 1) return callback;
+  if (!parent?.command.has('taskEntropy')) return callback;
   let isParallel = isAsyncFunction(callback);
   /** @type {(this: unknown, value: unknown, index: number, array?: unknown) => unknown} */
   return function (value, index, array) {
@@ -51,7 +51,7 @@ function fanOut(callback) {
 function branched(execute, name) {
   return (/** @type {any[]} */ ...args) => {
     const parent = inheritedContext();
-    if (parent === undefined || parent.command.version === 1) return execute(...args);
+    if (!parent?.command.has('taskEntropy')) return execute(...args);
     const context = parent.branch(name(...args));
     const result = runIn(context, execute, undefined, args);
     // A generator's body runs in the context of whoever asks for its next value.

@@ -5,7 +5,7 @@
 'use strict';
 
 const { captureFrames, fileOf } = require('./stack.cjs');
-const { isIntermediary } = require('./tracers.cjs');
+const { isIntermediary, isNextWrapper } = require('./tracers.cjs');
 
 /** Packages that only draw for their caller, besides those of `isIntermediary`. */
 const WRAPPERS = new Set(['@lukeed/csprng', 'crypto-random-string', 'lodash', 'lodash-es', 'randombytes', 'short-uuid']);
@@ -31,15 +31,17 @@ const depths = new WeakMap();
  * @param {Function} entry The search for the caller begins outside this running function.
  */
 function forCaller(context, entry = forCaller) {
-  return context.command.version < 4 ? context : context.branch(`caller/${callerName(entry)}`);
+  const { command } = context;
+  return command.has('callerEntropy') ? context.branch(`caller/${callerName(entry, command)}`) : context;
 }
 
 /**
  * Returns a name such as `orders:create`.
  *
  * @param {Function} entry
+ * @param {import('./command.cjs').Command} command
  */
-function callerName(entry) {
+function callerName(entry, command) {
   for (const depth of [depths.get(entry) ?? 1, MAX_DEPTH]) {
     let searched = 0;
     for (const frame of captureFrames(depth, entry)) {
@@ -48,7 +50,7 @@ function callerName(entry) {
       if (sources.size >= MAX_CACHED_FILES) sources.clear();
       if (!sources.has(file)) sources.set(file, sourceName(file));
       const source = sources.get(file);
-      if (source === undefined) continue;
+      if (source === undefined || isNextWrapper(file, command)) continue;
       if (searched !== depth) depths.set(entry, searched);
       // Which of Node.js's functions runs a callback, if any, depends on timing and on the release.
       return file.startsWith('node:') ? '' : `${source}:${frame.getFunctionName() ?? ''}`;

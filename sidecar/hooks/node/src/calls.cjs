@@ -1,4 +1,5 @@
 // Marks each call to an upstream with the command that makes it, so that the sidecar records only commands' calls.
+// A barrier read gets the mark too, so that it does not wait for the handler that makes it.
 //
 // The header is added just before a request is sent, so a redirect cannot carry it to another server.
 'use strict';
@@ -11,6 +12,8 @@ const { currentContext } = require('./tracking.cjs');
 const HEADER_NAME = 'decree-command';
 const HEADER_LINES = new RegExp(`(?<=^|\n)${HEADER_NAME}:.*\r\n`, 'gi');
 const PATH_PREFIX = '/v1/upstreams/';
+const BARRIER_PATH = /^\/v1\/barrier(?:\?|$)/;
+const READ_HEADER = 'decree-read';
 const LOOPBACK_ORIGIN = /^http:\/\/(?:127\.0\.0\.1|localhost|\[::1\])(?::\d+)?\/?$/i;
 const LOOPBACK_HOST = /^(?:127\.0\.0\.1|localhost|::1)$/i;
 
@@ -30,7 +33,7 @@ function hookCalls() {
 
 function currentMark() {
   const command = currentContext()?.command;
-  return command === undefined || command.isLoad ? 'none' : command.position;
+  return command?.isInLog ? command.position : 'none';
 }
 
 /** Covers `node:http`, and so axios, got and node-fetch. */
@@ -41,31 +44,51 @@ function hookClientRequests() {
 
   // The constructor sets `Host`, so this sees who creates the request. Other code may write its body later.
   prototype.setHeader = function setHeader(/** @type {unknown[]} */ ...args) {
-    if (callsSidecar(this) && !marks.has(this)) marks.set(this, currentMark());
+    if (isLocal(this) && !marks.has(this)) marks.set(this, currentMark());
     return Reflect.apply(parent.setHeader, this, args);
   };
 
   prototype._storeHeader = function _storeHeader(/** @type {string} */ firstLine, /** @type {any} */ headers) {
-    if (callsSidecar(this)) {
+    if (isLocal(this) && needsMark(String(this.path), headers)) {
       const mark = marks.get(this) ?? currentMark();
       // An object is the request's own table of headers, which `setHeader` updates.
       if (headers && !Array.isArray(headers)) this.setHeader(HEADER_NAME, mark);
-      else headers = markList(Array.isArray(headers?.[0]) ? headers.flat() : headers ?? [], mark);
+      else headers = markList(flatList(headers ?? []), mark);
     }
     return parent._storeHeader.call(this, firstLine, headers);
   };
 }
 
 /** @param {any} request A `ClientRequest`. */
-function callsSidecar({ path, protocol, host, socketPath, agent }) {
-  return String(path).startsWith(PATH_PREFIX) && protocol === 'http:'
-    && Boolean(LOOPBACK_HOST.test(host) || socketPath || agent?.options?.socketPath);
+function isLocal({ protocol, host, socketPath, agent }) {
+  return protocol === 'http:' && Boolean(LOOPBACK_HOST.test(host) || socketPath || agent?.options?.socketPath);
+}
+
+/**
+ * @param {string} path
+ * @param {any} headers Lines of text, a list, or a table with lowercase keys.
+ */
+function needsMark(path, headers) {
+  if (isUpstreamPath(path) || BARRIER_PATH.test(path)) return true;
+  if (typeof headers === 'string') return `\n${headers}`.toLowerCase().includes(`\n${READ_HEADER}:`);
+  if (!Array.isArray(headers)) return headers?.[READ_HEADER] !== undefined;
+  return flatList(headers).some((name, index) => index % 2 === 0 && String(name).toLowerCase() === READ_HEADER);
+}
+
+/** @param {unknown[]} headers Pairs, or alternating names and values. */
+function flatList(headers) {
+  return Array.isArray(headers[0]) ? headers.flat() : headers;
+}
+
+/** @param {string} path */
+function isUpstreamPath(path) {
+  return path.startsWith(PATH_PREFIX);
 }
 
 /** @param {any} message */
 function markUndiciRequest({ request }) {
-  if (!request.path.startsWith(PATH_PREFIX)) return;
-  const { origin, headers } = request;
+  const { origin, path, headers } = request;
+  if (!needsMark(path, headers)) return;
   if (!LOOPBACK_ORIGIN.test(origin)) {
     if (String(origin).startsWith('http:')) marks.set(request, currentMark());
     return;
@@ -111,10 +134,10 @@ function markText(headers, mark) {
 function isUpstreamUrl(resource) {
   try {
     const { origin, pathname } = new URL(resource?.url ?? resource);
-    return LOOPBACK_ORIGIN.test(origin) && pathname.startsWith(PATH_PREFIX);
+    return LOOPBACK_ORIGIN.test(origin) && isUpstreamPath(pathname);
   } catch {
     return false; // `fetch` reports it.
   }
 }
 
-module.exports = { hookCalls, isUpstreamUrl };
+module.exports = { hookCalls, isUpstreamPath, isUpstreamUrl };

@@ -1,6 +1,7 @@
 // The lifetime of a command, and the clocks of its work. The constants are part of the stored format.
 'use strict';
 
+const { hasCapability } = require('./capabilities.cjs');
 const { Generator, formatUuid } = require('./generator.cjs');
 const { Instant } = require('./instant.cjs');
 
@@ -10,7 +11,7 @@ const BUSY_READ_THRESHOLD = 10_000;
 const BUSY_READ_THRESHOLD_IN_LOAD = 10_000_000;
 /** Beyond the threshold, the clock advances by one millisecond for this many reads. */
 const BUSY_READS_PER_MS = 10;
-/** After the response, a timer belongs to the command only if it is due within this time on the command's clock. */
+/** After a command ends, a timer belongs to it only if it is due within this time on the command's clock. */
 const TIMER_HORIZON_MS = 5_000;
 /** Intervals of 100 ns from 1582-10-15 to the Unix epoch (RFC 9562, section 5.1). */
 const GREGORIAN_OFFSET = 0x01b21dd213814000n;
@@ -36,40 +37,48 @@ class Command {
    */
   work;
   /**
-   * The command's time when its response ended.
+   * The command's time when it ended: with its response, or from generator 6 on with its tracked handler.
    *
    * @type {number | undefined}
    */
-  respondedAt;
+  endedAt;
   /**
-   * Shared by the commands that responded at about the same time.
+   * Shared by the commands that ended at about the same time.
    *
    * @type {{ hasEnded: boolean } | undefined}
    */
   gracePeriod;
   /** Whether an ES module was loaded during the command, and so might be evaluated in its context. */
   mayImport = false;
+  #version;
   #logTime;
   #orderedUuids = 0n;
 
   /**
    * @param {number} version The generator's version.
-   * @param {string} position Log position, in decimal. It may not fit a number. `load` for a snapshot.
+   * @param {string} position Log position, in decimal. It may not fit a number. Or else `load` or `read`.
    * @param {number} time Log time, in milliseconds since the Unix epoch.
    * @param {Buffer} entropy
    */
   constructor(version, position, time, entropy) {
-    this.version = version;
-    /** The request that loads a snapshot has values like a command, but its calls are not recorded. */
-    this.isLoad = position === 'load';
-    this.position = this.isLoad ? '0' : position;
+    this.#version = version;
+    /** One of the sidecar's own requests during a replay, such as a health check. */
+    this.isRead = position === 'read';
+    /** False for such a read, and for loading a snapshot. Both have values like a command, but no recorded calls. */
+    this.isInLog = !this.isRead && position !== 'load';
+    this.position = this.isInLog ? position : '0';
     this.#logTime = time;
     /** The latest time that any of the command's timers has reached. */
     this.latestTime = time;
     this.context = new Context(new Clock(this, new Instant(time)), new Generator(entropy));
   }
 
-  /** True from some time after the response. Remaining work then gets the real clock and randomness. */
+  /** @param {import('./capabilities.cjs').Capability} capability */
+  has(capability) {
+    return hasCapability(this.#version, capability);
+  }
+
+  /** True from some time after the command ends. Remaining work then gets the real clock and randomness. */
   get expired() {
     return this.gracePeriod?.hasEnded === true;
   }
@@ -85,7 +94,7 @@ class Command {
 
   /** @param {number} due A timer's due time on the command's clock. */
   ownsTimer(due) {
-    return !this.expired && (this.respondedAt === undefined || due <= this.respondedAt + TIMER_HORIZON_MS);
+    return !this.expired && (this.endedAt === undefined || due <= this.endedAt + TIMER_HORIZON_MS);
   }
 }
 
@@ -116,6 +125,12 @@ class Clock {
   #reads = 0;
   /** Timers that this context started one after another, and that expired without waking it. */
   missedWaits = 0;
+  /** Whether the application has read the wall clock or the monotonic one. */
+  wasRead = false;
+  /** The period of the latest timer that this context started. */
+  latestPeriod = 0;
+  /** Whether this is the clock of a timer whose callback has read it, and has asked to run again. */
+  isPolling = false;
 
   /**
    * @param {Command} command
@@ -129,7 +144,8 @@ class Clock {
   /** Reads the clock on behalf of the application. */
   now() {
     this.wake();
-    const excess = ++this.#reads - (this.command.isLoad ? BUSY_READ_THRESHOLD_IN_LOAD : BUSY_READ_THRESHOLD);
+    this.wasRead = true;
+    const excess = ++this.#reads - (this.command.isInLog ? BUSY_READ_THRESHOLD : BUSY_READ_THRESHOLD_IN_LOAD);
     if (excess > 0 && excess % BUSY_READS_PER_MS === 0) this.instant = this.instant.plus(1);
     return this.instant.shownTime();
   }

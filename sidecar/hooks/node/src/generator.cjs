@@ -3,8 +3,6 @@
 
 const { createHash } = require('node:crypto');
 
-/** Version 3 has the values of version 2, for commands that may overlap. Version 4 builds on 3. */
-const GENERATOR_VERSIONS = [1, 2, 3, 4, 5];
 const ENTROPY_BYTES = 32;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);
@@ -180,4 +178,4 @@ function rotateLeft(word, bits) {
   return (word << bits) | (word >>> (32 - bits));
 }
 
-module.exports = { ENTROPY_BYTES, GENERATOR_VERSIONS, Generator, formatUuid };
+module.exports = { ENTROPY_BYTES, Generator, formatUuid };

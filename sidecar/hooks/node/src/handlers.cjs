@@ -2,6 +2,9 @@
 'use strict';
 
 const { clearTimeout, setTimeout } = require('node:timers');
+const { recordEnd, recordStart } = require('./handler-table.cjs');
+const { noteTimerDelay } = require('./leftover-timers.cjs');
+const { realTime } = require('./operations.cjs');
 const { warn } = require('./report.cjs');
 const { Work } = require('./work.cjs');
 
@@ -19,6 +22,7 @@ const MAX_TIMER_DELAY_MS = 2 ** 31 - 1;
  * @property {string} key
  * @property {boolean} isReleased
  * @property {Work} work
+ * @property {number} [blockingSince] The real time at which it first blocked a command.
  */
 
 /**
@@ -50,10 +54,12 @@ function blocks(handler, key) {
   return !handler.isReleased && (handler.key === key || handler.key === '*' || key === '*');
 }
 
-/** @param {string} key */
+/** @param {string} key That of a command which is ready to start. */
 function isBlocked(key) {
   for (const handler of running) {
-    if (blocks(handler, key)) return true;
+    if (!blocks(handler, key)) continue;
+    handler.blockingSince ??= realTime();
+    return true;
   }
   return false;
 }
@@ -94,12 +100,34 @@ function admit({ label, key, wait }) {
 function track(label, key) {
   if (running.size >= MAX_HANDLERS) forgetOldest();
   const work = new Work(() => {
-    running.delete(handler);
+    remove(handler);
+    if (handler.blockingSince !== undefined && work.onlyTimersSince !== undefined) {
+      noteTimerDelay(work.route, Math.max(handler.blockingSince, work.onlyTimersSince));
+    }
     admitHeld();
   });
+  /** @type {Handler} */
   const handler = { label, key, isReleased: false, work };
   running.add(handler);
+  recordStart(label, key);
   return work;
+}
+
+/** @param {Handler} handler */
+function remove(handler) {
+  if (running.delete(handler)) recordEnd(handler.label);
+}
+
+/**
+ * A worker may exit between a handler's last step and the check that finds it finished. The sidecar would rebuild the pod.
+ *
+ * @param {number} exitCode After a failure, the running callback may have been cut short.
+ */
+function endHandlersAtExit(exitCode) {
+  if (exitCode !== 0) return;
+  for (const handler of running) {
+    if (handler.work.canExit()) remove(handler);
+  }
 }
 
 /** Handlers that have not responded are kept, because the sidecar limits their number. */
@@ -112,7 +140,7 @@ function forgetOldest() {
     }
     hasReportedOverflow = true;
     handler.work.abandon();
-    running.delete(handler);
+    remove(handler);
     return;
   }
 }
@@ -149,4 +177,4 @@ function admitHeld() {
   }
 }
 
-module.exports = { admit, hold, mustWait, runningLabels };
+module.exports = { admit, endHandlersAtExit, hold, mustWait, runningLabels };

@@ -2,13 +2,13 @@
 'use strict';
 
 const { timingSafeEqual } = require('node:crypto');
-const { GENERATOR_VERSIONS } = require('./generator.cjs');
+const { GENERATOR_VERSIONS } = require('./capabilities.cjs');
 const { THIS_PROCESS } = require('./identity.cjs');
 
 const HEADER_NAME = 'decree-hook';
 const PROBE_FIELDS = /^probe(?: (\S+))?$/;
 const COMMAND_FIELDS = new RegExp(
-  `^(${GENERATOR_VERSIONS.join('|')}) (\\d+|load) (\\d{1,15}) ([0-9a-fA-F]{64})(?: (\\S+) (\\S+) (\\S+) (\\d+|release))?$`,
+  `^(${GENERATOR_VERSIONS.join('|')}) (\\d+|load|read) (\\d{1,15}) ([0-9a-fA-F]{64})(?: (\\S+) (\\S+) (\\S+) (\\d+|release))?$`,
 );
 const READ_FOR_THIS_PROCESS = `process ${THIS_PROCESS}`;
 

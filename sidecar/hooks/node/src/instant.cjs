@@ -31,10 +31,10 @@ class Instant {
 
   /**
    * @param {number} duration
-   * @param {number} version The generator's version.
+   * @param {boolean} omitsShortWaits
    */
-  afterWait(duration, version) {
-    if (version < 4 || duration > SHORT_WAIT_MS) return this.plus(duration);
+  afterWait(duration, omitsShortWaits) {
+    if (!omitsShortWaits || duration > SHORT_WAIT_MS) return this.plus(duration);
     return new Instant(this.time + duration, this.withoutShortWaits, this.shortWaits + duration);
   }
 
@@ -52,4 +52,4 @@ class Instant {
   }
 }
 
-module.exports = { Instant, SHORT_WAIT_MS };
+module.exports = { Instant, SHORT_WAITS_TOTAL_MS, SHORT_WAIT_MS };

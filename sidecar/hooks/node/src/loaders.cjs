@@ -8,6 +8,7 @@ const { CACHE_RULES } = require('./caches.cjs');
 const { CLIENT_RULES } = require('./clients.cjs');
 const { ID_RULES } = require('./id-libraries.cjs');
 const { warnIfMismatched } = require('./mismatches.cjs');
+const { watchNextCache } = require('./next-cache.cjs');
 const { patch } = require('./patch.cjs');
 const { QUEUE_RULES, adaptQueueExports } = require('./queues.cjs');
 const { rewrite } = require('./rewrite.cjs');
@@ -41,6 +42,7 @@ function hookLoaders() {
     noteFile(String(filename));
     const result = runIn(undefined, compile, this, [adapt(source, String(filename)), filename, ...rest]);
     adaptQueueExports(this, String(filename));
+    watchNextCache(this, String(filename));
     return result;
   });
   // Earlier versions of `registerHooks` change how CommonJS is imported, and conflict with asynchronous loaders.

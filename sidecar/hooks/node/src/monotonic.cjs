@@ -12,9 +12,9 @@ const { patch } = require('./patch.cjs');
 const { MAX_STALL_MS, Polling } = require('./polling.cjs');
 const { warn } = require('./report.cjs');
 const { captureFrames, fileOf } = require('./stack.cjs');
-const { currentContext } = require('./tracking.cjs');
+const { noteEarlyRead, noteLateRead } = require('./ticking-loops.cjs');
+const { currentContext, inheritedContext } = require('./tracking.cjs');
 
-const FIRST_GENERATOR = 5;
 const NANOSECONDS_PER_SECOND = 1_000_000_000n;
 
 // This module loads before the clocks are replaced.
@@ -60,7 +60,7 @@ function hookMonotonicClock() {
  * @param {import('./command.cjs').Command} command A command that is about to run.
  */
 function alignMonotonicClock(command) {
-  if (command.version < FIRST_GENERATOR) return;
+  if (!command.has('monotonicClock')) return;
   const real = realTime();
   offset = Math.max(offset ?? realWallTime() - real, command.latestTime - real);
 }
@@ -71,19 +71,26 @@ function countsFromEpoch() {
 
 /** @param {Function} entry The replacement that was called. */
 function callerFollows(entry) {
-  if (offset === undefined) return false;
+  if (offset === undefined) {
+    noteEarlyRead(() => captureFrames(1, entry)[0]);
+    return false;
+  }
   const [frame] = captureFrames(1, entry);
-  return frame === undefined || !isInfrastructure(fileOf(frame));
+  if (frame === undefined) return true;
+  if (isInfrastructure(fileOf(frame))) return false;
+  if (inheritedContext() === undefined) noteLateRead(frame);
+  return true;
 }
 
 /** Reads the clock of the application's code. */
 function milliseconds() {
   const context = currentContext();
-  if (context === undefined || context.command.version < FIRST_GENERATOR) return realTime() + (offset ?? 0);
+  if (!context?.command.has('monotonicClock')) return realTime() + (offset ?? 0);
   const { clock, command } = context;
-  const polling = pollings.get(clock) ?? new Polling(command.isLoad);
+  const polling = pollings.get(clock) ?? new Polling(!command.isInLog);
   pollings.set(clock, polling);
   clock.wake();
+  clock.wasRead = true;
   const time = polling.read(clock.instant.shownTime(), realTime());
   if (polling.isStalled() && !stalledCommands.has(command)) {
     stalledCommands.add(command);

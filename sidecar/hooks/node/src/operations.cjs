@@ -8,6 +8,7 @@ const asyncHooks = require('node:async_hooks');
  * @property {() => boolean} isPending
  * @property {number} [delay] A timer's delay.
  * @property {number} [due] A timer's delay, plus that of the timers that ran before it was started.
+ * @property {boolean} [isUpstreamCall] Whether it may be a recorded call, which takes no time in a replay.
  * @property {boolean} [losesContext] Whether its callback may run outside the command, as an addon's does in Node.js 24.
  * @property {boolean} [isReusable] Whether it can be pending again after its callback.
  */

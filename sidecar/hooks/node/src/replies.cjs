@@ -2,6 +2,7 @@
 'use strict';
 
 const { subscribe } = require('node:diagnostics_channel');
+const { isUpstreamPath } = require('./calls.cjs');
 const { realTime } = require('./operations.cjs');
 const { currentWork } = require('./work.cjs');
 
@@ -15,6 +16,7 @@ const undiciReplies = new WeakMap();
 
 /** An operation that is pending until it is finished, its deadline passes, or its connection is destroyed. */
 class Reply {
+  isUpstreamCall = false;
   #deadline = Infinity;
   #connection;
   /** @type {import('./work.cjs').Work | undefined} */
@@ -97,7 +99,9 @@ function hookReplies() {
 function followUndiciRequest({ request }) {
   const work = currentWork();
   if (work === undefined || request.upgrade || request.method === 'CONNECT') return;
-  undiciReplies.set(request, new Reply().addTo(work));
+  const reply = new Reply();
+  reply.isUpstreamCall = isUpstreamPath(request.path);
+  undiciReplies.set(request, reply.addTo(work));
 }
 
 /**
@@ -110,6 +114,7 @@ function followClientRequest({ request }) {
   if (work === undefined) return;
   const reply = new Reply(request);
   work.addOperation({
+    isUpstreamCall: isUpstreamPath(request.path),
     isPending() {
       if (request.res) reply.limit(REPLY_LIMIT_MS);
       return !request.res?.complete && reply.isPending();

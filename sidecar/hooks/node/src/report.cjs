@@ -1,7 +1,18 @@
-// Writes the hook's warnings to the application's standard error.
+// Writes the hook's warnings to the application's standard error, and passes some of them to the sidecar.
 'use strict';
 
-const { writeSync } = require('node:fs');
+const { chmodSync, writeFileSync, writeSync } = require('node:fs');
+const path = require('node:path');
+const { realTime } = require('./operations.cjs');
+
+const REPEAT_INTERVAL_MS = 60_000;
+
+/**
+ * When each kind of warning was last reported.
+ *
+ * @type {Map<string, number>}
+ */
+const reportedAt = new Map();
 
 /** @param {string} message */
 function warn(message) {
@@ -12,4 +23,24 @@ function warn(message) {
   }
 }
 
-module.exports = { warn };
+/**
+ * Shows a warning in the agent's status, which drops it some time after the last call. Only the first call prints it.
+ *
+ * @param {string} kind Lowercase letters and hyphens.
+ * @param {string} message One line of at most 500 characters.
+ */
+function report(kind, message) {
+  const previous = reportedAt.get(kind);
+  if (previous === undefined) warn(message);
+  else if (realTime() - previous < REPEAT_INTERVAL_MS) return;
+  reportedAt.set(kind, realTime());
+  const file = path.join(__dirname, '../status', `warning-${kind}`);
+  try {
+    writeFileSync(file, message);
+    chmodSync(file, 0o644);
+  } catch {
+    // Another user's process may own the file.
+  }
+}
+
+module.exports = { report, warn };

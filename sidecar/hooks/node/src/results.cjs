@@ -29,7 +29,7 @@ function hookResults() {
 /** Returns the sequencer for work that the calling code starts, or `undefined` if its result is not ordered. */
 function currentSequencer() {
   const command = inheritedContext()?.command;
-  if (command === undefined || command.version < 4 || currentContext() === undefined) return undefined;
+  if (!command?.has('orderedResults') || currentContext() === undefined) return undefined;
   command.sequencer ??= new Sequencer(command.position);
   return command.sequencer;
 }

@@ -10,6 +10,8 @@ const { adaptBetterSqlite } = require('./sql-drivers.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { bind, currentContext, runIn } = require('./tracking.cjs');
 
+/** @typedef {import('./capabilities.cjs').Capability} Capability */
+
 /** The name of a hidden global variable, which any module can reach without an import. */
 const RUNTIME = '__decreeHook';
 
@@ -35,12 +37,13 @@ const queuedBy = new WeakMap();
  * @param {object} key
  * @param {T} state
  * @param {T} initial What the library starts with. Every command starts from it, as if the process were new.
- * @param {number} since The first generator in which commands have their own state.
+ * @param {Capability} [capability] What a command needs to have its own state.
  * @returns {T}
  */
-function exchange(key, state, initial, since = 1) {
+function exchange(key, state, initial, capability) {
   const context = callerContext();
-  const owner = context !== undefined && context.command.version >= since ? context.generator : OUTSIDE;
+  const hasOwnState = context !== undefined && (capability === undefined || context.command.has(capability));
+  const owner = hasOwnState ? context.generator : OUTSIDE;
   const slot = slots.get(key) ?? { owner: OUTSIDE, saved: new WeakMap() };
   if (slot.owner === owner) return state;
   slot.saved.set(slot.owner, state);
@@ -60,7 +63,7 @@ const runtime = {
   /** Returns the ID of a command's next LangGraph checkpoint, or `undefined` if LangGraph should generate it. */
   checkpointId() {
     const command = currentContext()?.command;
-    return command === undefined || command.version === 1 ? undefined : command.nextOrderedUuid();
+    return command?.has('orderedIds') ? command.nextOrderedUuid() : undefined;
   },
 
   /**
@@ -71,7 +74,10 @@ const runtime = {
   realInteger: (limit) => runIn(undefined, randomInt, undefined, [limit]),
 
   /** `Math.random` for a tracer. */
-  tracerRandom: () => (currentContext()?.command.version === 1 ? Math.random() : runIn(undefined, Math.random, Math, [])),
+  tracerRandom() {
+    const command = currentContext()?.command;
+    return command === undefined || command.has('realTracers') ? runIn(undefined, Math.random, Math, []) : Math.random();
+  },
 
   /**
    * Binds a function to "no command".
@@ -128,11 +134,11 @@ const runtime = {
    * Gives a state object the properties of the current context.
    *
    * @param {Record<string, unknown>} state
-   * @param {number} [since]
+   * @param {Capability} [capability]
    */
-  localObject(state, since) {
+  localObject(state, capability) {
     const saved = { ...state };
-    const local = exchange(state, saved, {}, since);
+    const local = exchange(state, saved, {}, capability);
     if (local === saved) return state;
     for (const name of Object.keys(state)) state[name] = undefined;
     return Object.assign(state, local);

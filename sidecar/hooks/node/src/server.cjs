@@ -5,7 +5,7 @@ const { AsyncResource } = require('node:async_hooks');
 const { IncomingMessage, Server: HttpServer, ServerResponse } = require('node:http');
 const { Server } = require('node:net');
 const { answerProbe, refuse, refuseUpgrade } = require('./answers.cjs');
-const { admit, hold, mustWait } = require('./handlers.cjs');
+const { admit, endHandlersAtExit, hold, mustWait } = require('./handlers.cjs');
 const { HEADER_NAME, namesOtherProcess, parseHeader } = require('./header.cjs');
 const { acceptsProcess } = require('./identity.cjs');
 const { endStartup } = require('./math.cjs');
@@ -49,6 +49,7 @@ const ORDINARY = new Exchange(undefined);
 
 /** @param {string} token */
 function hookServers(token) {
+  process.on('exit', endHandlersAtExit);
   hookHeaderParsing(Buffer.from(token, 'latin1'));
   hookMessageEvents(IncomingMessage.prototype, false);
   hookMessageEvents(ServerResponse.prototype, true);
@@ -99,7 +100,8 @@ function hookMessageEvents(prototype, isResponse) {
     if (exchange === undefined) return Reflect.apply(parent.emit, this, args);
     const { command } = exchange;
     if (isResponse && command !== undefined && (args[0] === 'finish' || args[0] === 'close')) {
-      endCommand(command);
+      if (command.work !== undefined && command.has('handlerCalls')) command.work.prolong(command);
+      else endCommand(command);
       if (command.work !== undefined) {
         if (args[0] === 'close') command.work.noteResponse(!this.writableEnded);
         return runIn(command.context, emitWithResults, this, [parent.emit, args]);
@@ -182,6 +184,7 @@ function startCommand({ version, position, time, entropy }, work, server, emit, 
   const [, request, response] = args;
   const command = beginCommand(version, position, time, entropy);
   command.work = work;
+  work?.start(response);
   request[EXCHANGE].command = command;
   if (work !== undefined && response.socket === null) watchQueuedResponse(request.socket, response, work);
   let hasThrown = true;

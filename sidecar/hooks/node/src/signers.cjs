@@ -5,12 +5,10 @@
 
 const { code } = require('./rewrite.cjs');
 const { RUNTIME } = require('./runtime.cjs');
-const { callerFile } = require('./stack.cjs');
-const { isIntermediary } = require('./tracers.cjs');
+const { requestingFile } = require('./tracers.cjs');
 
 /** Packages whose nonces are plain random values. The list is part of the stored format. */
 const SIGNER = /\/node_modules\/(?:jsrsasign|sm-crypto|sm-crypto-v2)\//;
-const CALLER_DEPTH = 16;
 
 /**
  * Libraries that include jsbn's generator, such as jsrsasign 11.1.0, seed it from `Math.random` as they load. Start-up's
@@ -38,7 +36,7 @@ function noteSigner(file) {
  * @param {import('./command.cjs').Context} context
  */
 function mayDrawNonce(context) {
-  return hasSigner && context.command.version >= 5 && SIGNER.test(callerFile(isIntermediary, CALLER_DEPTH));
+  return hasSigner && context.command.has('signatureNonces') && SIGNER.test(requestingFile(context.command));
 }
 
 module.exports = { SIGNER_RULES, mayDrawNonce, noteSigner };

@@ -35,9 +35,9 @@ function hookSockets() {
 function assignSocket({ request, socket }) {
   if (!socket) return;
   const owner = owners.get(request);
-  const version = (owner ?? currentContext())?.command.version ?? 0;
+  const mayOverlap = (owner ?? currentContext())?.command.has('overlap');
   const leavesHttp = request.upgrade || request.method === 'CONNECT';
-  if (version >= 3 && !leavesHttp) owners.set(socket, owner);
+  if (mayOverlap && !leavesHttp) owners.set(socket, owner);
   else owners.delete(socket);
 }
 

@@ -4,8 +4,9 @@
 // SQLite then recompiles their prepared statements by itself.
 'use strict';
 
+const { FIRST_GENERATOR } = require('./capabilities.cjs');
 const { warn } = require('./report.cjs');
-const { FIRST_GENERATOR, sqlFunctions } = require('./sql-functions.cjs');
+const { sqlFunctions } = require('./sql-functions.cjs');
 
 /**
  * What differs between the libraries.
@@ -64,7 +65,7 @@ function noteReopened(connection, driver) {
 
 /** @param {import('./command.cjs').Command} command A command that is about to run. */
 function coverConnections(command) {
-  if (command.version < FIRST_GENERATOR) {
+  if (!command.has('sqlValues')) {
     warnOfEarlierGenerator();
     return;
   }
@@ -78,7 +79,7 @@ function warnOfEarlierGenerator() {
   for (const [name, isReported] of libraries) {
     if (isReported) continue;
     libraries.set(name, true);
-    warn(`the hook does not cover SQL's time and random values in ${name} below generator ${FIRST_GENERATOR}. `
+    warn(`the hook does not cover SQL's time and random values in ${name} below generator ${FIRST_GENERATOR.sqlValues}. `
       + 'Replicas diverge if a command stores or returns them.');
   }
 }

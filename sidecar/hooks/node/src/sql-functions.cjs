@@ -16,7 +16,6 @@ const { currentContext } = require('./tracking.cjs');
  * @property {(...args: unknown[]) => unknown} run
  */
 
-const FIRST_GENERATOR = 5;
 const STREAM = 'sqlite';
 /** Like SQLite, avoid the one value for which `abs(random())` overflows. */
 const MIN_RANDOM = 1n - 2n ** 63n;
@@ -51,7 +50,7 @@ function sqlFunctions(callBuiltin) {
 
 function coveredContext() {
   const context = currentContext();
-  return context !== undefined && context.command.version >= FIRST_GENERATOR ? context : undefined;
+  return context?.command.has('sqlValues') ? context : undefined;
 }
 
 /**
@@ -89,4 +88,4 @@ function replaceBlob(real) {
   return commandBytes(real.length) ?? real;
 }
 
-module.exports = { FIRST_GENERATOR, sqlFunctions };
+module.exports = { sqlFunctions };

@@ -9,8 +9,10 @@ const timers = require('node:timers');
 const timerPromises = require('node:timers/promises');
 const { connectionTimer } = require('./clients.cjs');
 const { Clock, Context } = require('./command.cjs');
+const { notePollingEnd } = require('./debounces.cjs');
 const { SHORT_WAIT_MS } = require('./instant.cjs');
 const { patch } = require('./patch.cjs');
+const { noteTimer } = require('./ticking-loops.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { inheritedContext, runIn } = require('./tracking.cjs');
 
@@ -30,6 +32,7 @@ let openWakeWindows = 0;
 function hookTimers() {
   for (const name of /** @type {const} */ (['setTimeout', 'setInterval'])) {
     patch(timers, name, (start) => function (...args) {
+      noteTimer(args[1]);
       if (typeof args[0] === 'function' && inheritedContext()) args[0] = follow(args[0], args[1], name === 'setInterval');
       return Reflect.apply(start, this, args);
     });
@@ -42,7 +45,9 @@ function hookTimers() {
     const result = wait(array, index, value, timeout);
     const context = result === 'timed-out' ? callerContext() : undefined;
     context?.clock.wake();
-    if (timeout > 0) context?.clock.advanceTo(context.clock.instant.afterWait(Math.ceil(timeout), context.command.version));
+    if (timeout > 0) {
+      context?.clock.advanceTo(context.clock.instant.afterWait(Math.ceil(timeout), context.command.has('shortWaits')));
+    }
     return result;
   });
 }
@@ -58,6 +63,7 @@ class Wait {
     const milliseconds = Number(delay);
     // Node.js replaces a delay that is out of range by 1.
     this.period = milliseconds >= 1 && milliseconds <= MAX_DELAY_MS ? Math.ceil(milliseconds) : 1;
+    context.clock.latestPeriod = this.period;
     this.context = context;
     this.due = context.clock.instant;
     this.missedBefore = context.clock.missedWaits;
@@ -65,7 +71,7 @@ class Wait {
 
   /** Moves to the next due time, and returns it. */
   nextDue() {
-    this.due = this.due.afterWait(this.period, this.context.command.version);
+    this.due = this.due.afterWait(this.period, this.context.command.has('shortWaits'));
     return this.due;
   }
 
@@ -139,15 +145,26 @@ function follow(callback, delay, repeats) {
       new Clock(parent.command, wait.due),
       isBackground ? parent.generator.fork(stream, counter) : parent.generator,
     );
-    return runIn(context, callback, this, args);
+    const { clock } = context;
+    const wasPolling = repeats ? clock.isPolling : parent.clock.isPolling;
+    const result = runIn(context, callback, this, args);
+    const runsAgain = repeats ? !isCleared(this) : clock.latestPeriod === wait.period;
+    clock.isPolling = clock.wasRead && runsAgain;
+    if (wasPolling && clock.wasRead && !runsAgain) notePollingEnd(parent.command, wait.due, wait.period);
+    return result;
   };
   return function (...args) {
     if (repeats || !wait.releaseResults()) return fire.apply(this, args);
     return timers.setImmediate(() => {
-      const isCleared = this !== undefined && Reflect.get(this, '_onTimeout') === null;
-      if (!isCleared) fire.apply(this, args);
+      if (!isCleared(this)) fire.apply(this, args);
     });
   };
+}
+
+/** @param {NodeJS.Timeout | undefined} timer */
+function isCleared(timer) {
+  // It is `null` or `undefined`, depending on the release.
+  return timer !== undefined && !Reflect.get(timer, '_onTimeout');
 }
 
 /**
@@ -156,6 +173,7 @@ function follow(callback, delay, repeats) {
  */
 function followSleep(sleep) {
   return function (...args) {
+    noteTimer(args[0]);
     const promise = sleep.apply(this, args);
     const context = callerContext();
     if (context === undefined) return promise;

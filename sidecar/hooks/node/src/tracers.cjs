@@ -19,7 +19,10 @@ const INTERMEDIARY = packages(
 );
 /** Not all of Node.js: what `fetch` draws is the application's, even if a tracer wraps it. */
 const NODE_INTERMEDIARY = /^node:(?:crypto|internal\/crypto\/)/;
-const CALLER_DEPTH = 16;
+/** Next.js replaces `Date` and the random functions with wrappers. */
+const NEXT_WRAPPERS = '/node_modules/next/dist/server/node-environment-extensions/';
+/** It includes the frame of `requestingFile`. */
+const CALLER_DEPTH = 17;
 
 /** Whether a tracer was loaded before the hook, and so could not be adapted. */
 const isTracerPreloaded = Object.keys(require.cache).some(isTracer);
@@ -46,11 +49,30 @@ function isIntermediary(file) {
   return file.startsWith(`${__dirname}/`) || NODE_INTERMEDIARY.test(file) || INTERMEDIARY.test(file);
 }
 
+/**
+ * Returns whether a file holds wrappers of Next.js that the command's generator treats as intermediaries.
+ *
+ * @param {string} file
+ * @param {import('./command.cjs').Command} command
+ */
+function isNextWrapper(file, command) {
+  return command.has('nextWrappers') && file.includes(NEXT_WRAPPERS);
+}
+
+/**
+ * Returns the file of the code that asks for the time or for a random value.
+ *
+ * @param {import('./command.cjs').Command} command
+ */
+function requestingFile(command) {
+  return callerFile((file) => isIntermediary(file) || isNextWrapper(file, command), CALLER_DEPTH);
+}
+
 /** Returns the context whose clock and randomness the calling code gets. */
 function callerContext() {
   const context = currentContext();
-  if (context === undefined || !isTraced || context.command.version === 1) return context;
-  return TRACER.test(callerFile(isIntermediary, CALLER_DEPTH)) ? undefined : context;
+  if (context === undefined || !isTraced || !context.command.has('realTracers')) return context;
+  return TRACER.test(requestingFile(context.command)) ? undefined : context;
 }
 
 /** Reads the command's clock, or returns `undefined` if the caller should use the real one. */
@@ -58,4 +80,6 @@ function commandTime() {
   return callerContext()?.clock.now();
 }
 
-module.exports = { callerContext, commandTime, isIntermediary, isTracer, isTracerPreloaded, noteTracer, packages };
+module.exports = {
+  callerContext, commandTime, isIntermediary, isNextWrapper, isTracer, isTracerPreloaded, noteTracer, packages, requestingFile,
+};

@@ -8,7 +8,7 @@ const { stackIncludes } = require('./stack.cjs');
 
 /** @typedef {import('./command.cjs').Context} Context */
 
-/** Real time after its response for which a command's remaining work still gets its values. */
+/** Real time after its end for which a command's remaining work still gets its values. */
 const GRACE_PERIOD_MS = 10_000;
 /** Commands expire in batches, which is cheaper than a timer for each. */
 const EXPIRY_BATCH_MS = 250;
@@ -77,20 +77,21 @@ function bind(callback) {
  */
 function beginCommand(version, position, time, entropy) {
   liveCommands += 1;
-  latestCommand = new Command(version, position, time, entropy);
-  commandsInFlight.add(latestCommand);
-  return latestCommand;
+  const command = new Command(version, position, time, entropy);
+  if (!command.isRead) latestCommand = command;
+  commandsInFlight.add(command);
+  return command;
 }
 
 /**
- * Starts the grace period of a command whose response has ended.
+ * Starts the grace period of a command that has ended. The work that a read leaves behind gets none.
  *
  * @param {Command} command
  */
 function endCommand(command) {
   if (!commandsInFlight.delete(command)) return;
-  command.respondedAt = Math.max(command.context.clock.instant.time, command.latestTime);
-  command.gracePeriod = expiryBatch;
+  command.endedAt = Math.max(command.context.clock.instant.time, command.latestTime);
+  command.gracePeriod = command.isRead ? { hasEnded: true } : expiryBatch;
   if (++expiryBatch.size === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
 }
 

@@ -10,11 +10,14 @@ const { createHook, executionAsyncId } = require('node:async_hooks');
 const { clearTimeout, setImmediate, setTimeout } = require('node:timers');
 const { inspect } = require('node:util');
 const { operationFor, realTime } = require('./operations.cjs');
-const { inheritedContext, runIn } = require('./tracking.cjs');
+const { endCommand, inheritedContext, runIn } = require('./tracking.cjs');
 
 /** @typedef {import('./operations.cjs').Operation} Operation */
 
-/** Operations count for this long after the response. The command's context expires at about the same time. */
+/**
+ * Operations count for this long after the response. From generator 6 on, that time starts again while a promise or a
+ * call to an upstream is pending.
+ */
 const OPERATION_LIMIT_MS = 10_000;
 /** The total delay of consecutive timers that count after the response and the promises. This cuts off a polling loop. */
 const TIMER_BUDGET_MS = 2_000;
@@ -67,7 +70,23 @@ function currentWork() {
 
 /** What one handler has left to do. */
 class Work {
+  /** The request's method and target. */
+  route = '';
+  /**
+   * The real time since which nothing but timers has been pending.
+   *
+   * @type {number | undefined}
+   */
+  onlyTimersSince;
   #onEnd;
+  /**
+   * A command that ends with this handler.
+   *
+   * @type {import('./command.cjs').Command | undefined}
+   */
+  #command;
+  /** @type {import('node:http').ServerResponse | undefined} */
+  #response;
   /** @type {(Promise<unknown> | WeakRef<Promise<unknown>>)[]} */
   #promises = [];
   /**
@@ -81,6 +100,8 @@ class Work {
   #timerHorizon = Infinity;
   /** @type {number | undefined} */
   #respondedAt;
+  /** The real time at which operations stop counting. */
+  #operationDeadline = Infinity;
   #wasAborted = false;
   #isFollowed = true;
   #isLingering = false;
@@ -97,6 +118,25 @@ class Work {
 
   get hasResponded() {
     return this.#respondedAt !== undefined;
+  }
+
+  /** @param {import('node:http').ServerResponse} response The application has not seen its request yet. */
+  start(response) {
+    this.#response = response;
+    this.route = `${response.req.method} ${response.req.url}`;
+  }
+
+  /** @param {import('./command.cjs').Command} command It has responded, and lasts until this handler ends. */
+  prolong(command) {
+    if (this.#hasEnded) endCommand(command);
+    else this.#command = command;
+  }
+
+  /** Returns whether an exit of the process leaves nothing undone. The callback that exits counts as finished. */
+  canExit() {
+    this.#remove(executionAsyncId());
+    const hasResponded = this.hasResponded || Boolean(this.#response?.writableEnded);
+    return hasResponded && !this.#hasPendingPromise() && !this.#hasPendingOperation();
   }
 
   /** @param {number} id */
@@ -149,6 +189,8 @@ class Work {
   noteResponse(wasAborted) {
     if (this.hasResponded) return;
     this.#respondedAt = realTime();
+    this.#operationDeadline = this.#respondedAt + OPERATION_LIMIT_MS;
+    this.#response = undefined;
     this.#wasAborted = wasAborted;
     this.#timerHorizon = this.#waited + TIMER_BUDGET_MS;
     this.checkSoon();
@@ -167,23 +209,29 @@ class Work {
     this.#promises = [];
     this.#stopFollowing();
     clearTimeout(this.#pollTimer);
+    if (this.#command !== undefined) endCommand(this.#command);
   }
 
   #check() {
     this.#isCheckDue = false;
     if (this.#hasEnded) return;
-    const age = realTime() - (this.#respondedAt ?? 0);
-    if (age >= OPERATION_LIMIT_MS) {
-      this.#stopFollowing();
-      if (this.#wasAborted) this.#promises = [];
+    const now = realTime();
+    const age = now - (this.#respondedAt ?? 0);
+    if (this.#wasAborted && age >= OPERATION_LIMIT_MS) this.#promises = [];
+    const isAwaited = this.#hasPendingPromise();
+    if (this.#command !== undefined && (isAwaited || this.#hasPendingOperation(({ isUpstreamCall }) => isUpstreamCall))) {
+      this.#operationDeadline = now + OPERATION_LIMIT_MS;
     }
-    if (this.#hasPendingPromise()) {
+    if (now >= this.#operationDeadline) this.#stopFollowing();
+    if (isAwaited) {
       this.#timerHorizon = this.#waited + TIMER_BUDGET_MS;
     } else if (!this.#hasPendingOperation()) {
       this.abandon();
       this.#onEnd();
       return;
     }
+    if (isAwaited || this.#hasPendingOperation(({ delay }) => delay === undefined)) this.onlyTimersSince = undefined;
+    else this.onlyTimersSince ??= now;
     if (this.#isFollowed && !this.#isLingering) {
       this.#isLingering = true;
       lingering += 1;
@@ -205,9 +253,10 @@ class Work {
     return pending.length > 0;
   }
 
-  #hasPendingOperation() {
+  /** @param {(operation: Operation) => boolean | undefined} matches */
+  #hasPendingOperation(matches = () => true) {
     for (const operation of this.#operations.values()) {
-      if ((operation.due ?? 0) <= this.#timerHorizon && operation.isPending()) return true;
+      if ((operation.due ?? 0) <= this.#timerHorizon && matches(operation) && operation.isPending()) return true;
     }
     return false;
   }

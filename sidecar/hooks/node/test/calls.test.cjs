@@ -22,7 +22,7 @@ const CLIENTS = {
 };
 
 for (const [name, call] of Object.entries(CLIENTS)) {
-  test(`${name} marks calls to upstreams, and no others`, async (t) => {
+  test(`${name} marks calls to upstreams and barrier reads, and no others`, async (t) => {
     const [replica, { origin, marks }] = [await startReplica(t), await startSidecar(t)];
     const url = `${origin}/v1/upstreams/llm/x`;
     await replica.command(call, url, {});
@@ -31,6 +31,10 @@ for (const [name, call] of Object.entries(CLIENTS)) {
     await replica.read(call, url, FORGED);
     await replica.command(call, `${origin}/v1/status?/v1/upstreams/llm`, {});
     assert.deepEqual(marks(), ['7', 'none', '7', 'none', undefined]);
+    await replica.command(call, `${origin}/v1/barrier?timeout=1`, {});
+    await replica.command(call, `${origin}/orders`, { 'Decree-Read': 'barrier' });
+    await replica.command(call, `${origin}/v1/barriers`, { vary: 'decree-read' });
+    assert.deepEqual(marks(), ['7', '7', undefined]);
   });
 }
 

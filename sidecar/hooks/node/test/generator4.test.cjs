@@ -60,7 +60,7 @@ test('a caller is found through up to 23 wrappers, whatever the depth of the pre
 });
 
 test('short waits count only beyond their total', () => {
-  const elapsed = (waits) => waits.reduce((instant, wait) => instant.afterWait(wait, 4), new Instant(0)).shownTime();
+  const elapsed = (waits) => waits.reduce((instant, wait) => instant.afterWait(wait, true), new Instant(0)).shownTime();
   const cases = [[250], [251], Array(40).fill(50), Array(41).fill(50), Array(42).fill(50), [100, 3000, 100]];
   assert.deepEqual(cases.map(elapsed), [0, 251, 0, 2050, 2100, 3000]);
 });

@@ -32,7 +32,7 @@ function encode(route, args = []) {
 }
 
 function open({ framework = 'http', label = 'a', key = 'k', wait = LONG_WAIT_MS, headers = {} }, route, ...args) {
-  const value = `${commandHeader({ version: 5 })} - ${label} ${key} ${wait}`;
+  const value = `${commandHeader({ version: 6 })} - ${label} ${key} ${wait}`;
   return replica.open({ method: 'POST', headers: { framework, route: encode(route, args), 'decree-hook': value, ...headers } });
 }
 
@@ -226,7 +226,7 @@ test('a handler ends if its connection is aborted', async () => {
 test('a handler ends if the connection is lost while its response is queued', async () => {
   const socket = net.connect(replica.port, '127.0.0.1');
   for (const label of ['a', 'b']) {
-    const value = `${commandHeader({ version: 5 })} - ${label} ${label} 0`;
+    const value = `${commandHeader({ version: 6 })} - ${label} ${label} 0`;
     socket.write(`GET / HTTP/1.1\r\nhost: a\r\nframework: http\r\nroute: ${encode(() => {})}\r\ndecree-hook: ${value}\r\n\r\n`);
   }
   await untilRunning('a b');
@@ -255,7 +255,7 @@ test('a handler without a label is not tracked, and a command with five fields i
   const ends = [await linger({ label: '-' })];
   assert.deepEqual([await running(), await blockers()], [undefined, undefined]);
   ends.push(await linger({ key: '*' }));
-  ends.push(await linger({ headers: { 'decree-hook': commandHeader({ version: 5 }) } }));
+  ends.push(await linger({ headers: { 'decree-hook': commandHeader({ version: 6 }) } }));
   assert.equal(await running(), 'a');
   for (const end of ends) await end();
 });

@@ -7,6 +7,7 @@ const { mock, test } = require('node:test');
 mock.timers.enable({ apis: ['setTimeout', 'setInterval'] });
 const { hookTimers } = require('../src/timers.cjs');
 const { beginCommand, bind, currentContext, endCommand, runIn } = require('../src/tracking.cjs');
+const { Work } = require('../src/work.cjs');
 
 hookTimers();
 
@@ -30,6 +31,18 @@ test('remaining work keeps its command for ten seconds after the response', () =
   endCommand(slow);
   advance(10_500);
   assert.equal(during(slow, currentContext), undefined);
+});
+
+test('the grace period of a prolonged command starts when its handler ends', () => {
+  const command = beginCommand(6, '7', 0, Buffer.alloc(32));
+  const work = new Work(() => {});
+  work.prolong(command);
+  advance(60_000);
+  work.abandon();
+  advance(10_000);
+  assert.equal(during(command, currentContext), command.context);
+  advance(500);
+  assert.equal(during(command, currentContext), undefined);
 });
 
 test("a timer leaves its command five seconds after the response, on the command's clock", () => {

@@ -12,7 +12,7 @@ const EVENTS = [...CHUNKS, '[DONE]'].map((data) => `data: ${data}\n\n`).join('')
 
 /**
  * Starts a server that lists the requests it receives. A first attempt to create an embedding fails.
- * If `slow`, it responds late and in small pieces.
+ * If `slow`, it responds late and in small pieces. The header `delay` postpones one response.
  */
 async function startSidecar(test, { listen = { host: '127.0.0.1', port: 0 }, slow = false } = {}) {
   const calls = [];
@@ -23,6 +23,7 @@ async function startSidecar(test, { listen = { host: '127.0.0.1', port: 0 }, slo
     calls.push({ method, url, body, mark: headers['decree-command'] });
     if (url.endsWith('/hang')) return;
     if (url.endsWith('/redirect')) return response.writeHead(307, { location: '/elsewhere' }).end();
+    if (headers.delay) await sleep(Number(headers.delay));
     if (slow) await sleep(150);
     if (url.endsWith('/embeddings') && headers['x-stainless-retry-count'] === '0') return response.writeHead(500).end();
     if (!body.includes('"stream":true')) return response.writeHead(200, { 'content-type': 'application/json' }).end('{}');

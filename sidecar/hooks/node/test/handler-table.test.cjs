@@ -1,0 +1,54 @@
+'use strict';
+
+const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const path = require('node:path');
+const { test } = require('node:test');
+const { commandHeader, createHookDirectory, hookEnvironment, startReplica } = require('./support/replica.cjs');
+
+async function start(t) {
+  const directory = createHookDirectory();
+  const file = path.join(directory, 'handlers');
+  fs.writeFileSync(file, '....');
+  const replica = await startReplica(t, { env: hookEnvironment(directory), capturesErrors: true });
+  return { replica, file };
+}
+
+const labelled = (label) => ({ 'decree-hook': `${commandHeader({ version: 6 })} - ${label} k 30000` });
+const readTable = (_, file) => require('node:fs').readFileSync(file, 'latin1');
+
+test('a handler is recorded before it runs, and its end before the next command', async (t) => {
+  const { replica, file } = await start(t);
+  const running = await replica.run(labelled('4.7'), readTable, file);
+  assert.match(running, new RegExp(`^\\.{4}R ${replica.child.pid}-\\d+-[0-9a-f]{16} k 4\\.7\n$`));
+  assert.equal(await replica.run(labelled('load'), readTable, file), running.replace('R', 'E'));
+});
+
+test('a missing table is reported once, and not created', async (t) => {
+  const { replica, file } = await start(t);
+  fs.rmSync(file);
+  for (const label of ['4.7', '4.8']) await replica.run(labelled(label), () => {});
+  assert.match(await replica.stopAndReadErrors(), /^decree: warning: the hook cannot record its handlers .*\n$/);
+  assert.equal(fs.existsSync(file), false);
+});
+
+const EXITS = [
+  ['just after the response', 'E', ({ response }) => void response.on('finish', () => process.exit())],
+  ['in the last timer', 'E', () => void setTimeout(() => process.exit(), 1)],
+  ['before the response', 'R', () => process.exit()],
+  ['with a pending timer', 'R', ({ response }) => {
+    setTimeout(() => {}, 900);
+    response.end();
+    process.exit();
+  }],
+  ['by an exception in a timer', 'R', () => void setTimeout(() => JSON.parse(''), 1)],
+];
+
+for (const [name, state, handler] of EXITS) {
+  test(`an exit ${name} leaves the state ${state}`, async (t) => {
+    const { replica, file } = await start(t);
+    await Promise.allSettled([once(replica.child, 'exit'), replica.run(labelled('4.7'), handler)]);
+    assert.equal(readTable(undefined, file)[4], state);
+  });
+}

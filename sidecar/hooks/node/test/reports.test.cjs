@@ -1,0 +1,96 @@
+// The warnings that reach the agent's status. Each test first runs similar code that must cause none.
+'use strict';
+
+const assert = require('node:assert/strict');
+const fs = require('node:fs');
+const path = require('node:path');
+const { describe, test } = require('node:test');
+const { commandHeader, createHookDirectory, hookEnvironment, startReplica } = require('./support/replica.cjs');
+
+const COMMAND = { 'decree-hook': commandHeader({ version: 6 }) };
+
+async function start(t, options) {
+  const directory = createHookDirectory();
+  const replica = await startReplica(t, { env: hookEnvironment(directory), capturesErrors: true, ...options });
+  const warning = (kind) => {
+    const file = path.join(directory, `status/warning-${kind}`);
+    return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : '';
+  };
+  return { replica, directory, warning };
+}
+
+/** Each runs every 50 ms until the clock has advanced by `duration`. */
+const POLLERS = {
+  setTimeout: (_, duration) => new Promise((resolve) => {
+    const due = Date.now() + duration;
+    const check = () => (Date.now() < due ? setTimeout(check, 50) : resolve());
+    setTimeout(check, 50);
+  }),
+  setInterval: (_, duration) => new Promise((resolve) => {
+    const due = performance.now() + duration;
+    const timer = setInterval(() => performance.now() >= due && resolve(clearInterval(timer)), 50);
+  }),
+};
+
+describe('reports', { concurrency: true }, () => {
+  for (const [name, poll] of Object.entries(POLLERS)) {
+    test(`a short debounce on ${name} is reported, but not a ticker that is on time`, async (t) => {
+      const { replica, warning } = await start(t);
+      await replica.run(COMMAND, poll, 2_200);
+      assert.equal(warning('debounce'), '');
+      await replica.run(COMMAND, poll, 50);
+      assert.match(warning('debounce'), /^A debounce or similar timer of 50 ms in command 7 took 2 s/);
+      assert.equal(await replica.stopAndReadErrors(), `decree: warning: ${warning('debounce')}\n`);
+    });
+  }
+
+  test('a leftover timer that delays commands is reported with its route, but not an awaited one', async (t) => {
+    const { replica, warning } = await start(t, { program: path.join(__dirname, 'support/frameworks.cjs') });
+    const send = (route) => replica.send({
+      method: 'POST',
+      path: '/orders?secret',
+      headers: {
+        'decree-hook': `${commandHeader({ version: 5 })} - a k 30000`,
+        framework: 'http',
+        route: encodeURIComponent(JSON.stringify([String(route), []])),
+      },
+    });
+    for (let count = 0; count < 5; count += 1) {
+      await send(({ respond }) => respond() ?? new Promise((resolve) => setTimeout(resolve, 300)));
+    }
+    assert.equal(warning('leftover-timer'), '');
+    for (let count = 0; count < 50 && warning('leftover-timer') === ''; count += 1) {
+      await send(({ respond }) => respond(void setTimeout(() => {}, 800)));
+    }
+    assert.match(warning('leftover-timer'), /^POST \/orders leaves a timer .* app\.deterministic\.detached/);
+  });
+
+  test("a loop whose deadline precedes the clock's jump is reported", async (t) => {
+    const { replica, warning } = await start(t);
+    const tick = async ({ shared }, minimumDelay) => {
+      for (let count = 0; count < 1_000; count += 1) {
+        shared.due += 1_000;
+        await new Promise((resolve) => setTimeout(resolve, Math.max(minimumDelay, shared.due - performance.now())));
+      }
+    };
+    await replica.read(({ shared }) => (shared.due = performance.now()));
+    await replica.run(COMMAND, () => {});
+    await replica.read(tick, 1);
+    assert.equal(warning('clock-jump-loop'), '');
+    for (let count = 0; count < 10 && warning('clock-jump-loop') === ''; count += 1) await replica.read(tick, 0);
+    assert.match(warning('clock-jump-loop'), /^The loop at eval:4 reads the monotonic clock/);
+  });
+
+  test("Next.js's cache is reported once a read checks an entry that a command has invalidated", async (t) => {
+    const { replica, directory, warning } = await start(t);
+    const file = path.join(directory, 'node_modules/next/dist/server/lib/incremental-cache/tags-manifest.external.js');
+    fs.mkdirSync(path.dirname(file), { recursive: true });
+    fs.writeFileSync(file, 'exports.tagsManifest = new Map();');
+    const lookUp = (_, file, tag) => require(file).tagsManifest.get(tag);
+    await replica.run(COMMAND, (_, file) => require(file).tagsManifest.set('orders', 1).get('orders'), file);
+    await replica.read(lookUp, file, 'about');
+    assert.equal(warning('next-cache'), '');
+    assert.equal(await replica.read(lookUp, file, 'orders'), 1);
+    assert.match(warning('next-cache'), /force-dynamic/);
+  });
+});
