@@ -92,6 +92,8 @@ pub const REFUSALS_LEVEL: u32 = 20;
 pub const BLOCKS_LEVEL: u32 = 21;
 /// The protocol level from which agents report state hashes late, and agree on the intervals of snapshots and checks.
 pub const PACING_LEVEL: u32 = 21;
+/// The protocol level from which the hash of a volume leaves out Chroma, LanceDB and the indexes of FTS5.
+pub const INDEXES_LEVEL: u32 = 21;
 
 /// The value of a `settings` control entry.
 ///

@@ -1,33 +1,39 @@
 //! Hashes the data in the application's volume, for a state check that needs no route.
 //!
 //! Equal data must give equal hashes, so times, permissions, empty files and directories do not count. A SQLite database
-//! counts by its schema and rows. The files of other [`stores`] are left out. Snapshots store the result, so a change to
-//! these rules needs another [`file_state::VOLUME`] in it.
+//! counts by its schema and rows. The files of other [`stores`] are left out. Snapshots and votes have the result, so a
+//! change to these rules needs a protocol level. Every agent then switches at the same settings entry.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use decree_wire::file_state::{self, Part};
+use decree_wire::settings::INDEXES_LEVEL;
 use rustix::fs::FileType;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::ignored::Ignored;
-use super::staging::Staging;
+use super::staging::{Staging, StagingArea};
 use super::volume::content::{self, Fingerprints};
 use super::volume::folder::Folder;
 use crate::util::background;
 
+mod fts5;
 pub(crate) mod memo;
+pub(crate) mod outline;
 pub(crate) mod rows;
+mod schema;
 mod sqlite;
 pub(crate) mod stamp;
 mod stores;
 #[cfg(test)]
 mod tests;
 
-use memo::Databases;
+use memo::{Contents, Databases};
+use outline::Outline;
 use sqlite::Database;
 use stamp::Stamp;
 
@@ -43,6 +49,7 @@ pub(crate) struct FileState {
     pub(crate) hash: String,
     /// The stores that are left out, each as its path and its kind.
     pub(crate) uncompared: Vec<String>,
+    pub(crate) outline: Arc<Outline>,
 }
 
 /// What a hash leaves out within a directory.
@@ -52,17 +59,51 @@ pub(crate) struct Scope {
     pub(crate) ignored: Ignored,
     /// The paths that snapshots lack. Not even their names count, so that a volume and its copy have the same hash.
     pub(crate) excluded: Ignored,
+    /// See [`INDEXES_LEVEL`].
+    omits_indexes: bool,
 }
 
 impl Scope {
-    pub(crate) fn new(ignored: &[String], excluded: &[String]) -> Self {
-        Self { ignored: Ignored::new(ignored), excluded: Ignored::new(excluded) }
+    /// The scope in a log at this protocol `level`.
+    pub(crate) fn new(ignored: &[String], excluded: &[String], level: u32) -> Self {
+        Self {
+            ignored: Ignored::new(ignored),
+            excluded: Ignored::new(excluded),
+            omits_indexes: level >= INDEXES_LEVEL,
+        }
     }
+}
+
+/// Hashes the files under `root` as a state check at the newest protocol level would. See [`file_state`].
+///
+/// # Errors
+/// Fails if a file or a database cannot be read, or keeps changing.
+pub fn hash_files(root: &Path, ignored: &[String], excluded: &[String]) -> io::Result<String> {
+    let scratch = tempfile::tempdir()?;
+    let staging = StagingArea::new(scratch.path(), None).create()?;
+    Ok(hash(root, &Scope::new(ignored, excluded, decree_wire::PROTOCOL_LEVEL), &staging)?.hash)
 }
 
 /// Hashes the files of a running application. Databases are copied to `staging`, one at a time.
 pub(crate) fn hash(root: &Path, scope: &Scope, staging: &Staging) -> io::Result<FileState> {
-    walk(root, scope, Source::Live(staging))
+    walk(Files { root, staging, is_live: true }, scope, Mode::Everything)
+}
+
+/// A volume, or a copy of one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Files<'a> {
+    pub(crate) root: &'a Path,
+    pub(crate) staging: &'a Staging,
+    /// An application has the files open.
+    pub(crate) is_live: bool,
+}
+
+impl Files<'_> {
+    /// Whether they differ from `earlier` only by new files, and by new tables, columns and other objects in a schema.
+    pub(crate) fn only_add_to(self, earlier: &FileState, scope: &Scope) -> io::Result<bool> {
+        let found = walk(self, scope, Mode::Within(&earlier.outline))?;
+        Ok(file_state::total(&found.hash) == file_state::total(&earlier.hash))
+    }
 }
 
 /// The results for the bytes that were hashed last. It is valid for one [`Scope`].
@@ -74,9 +115,19 @@ pub(crate) struct Memo {
 
 impl Memo {
     /// For a volume that was verified against a snapshot with this `hash`, and that no application has opened yet.
-    pub(crate) fn of_restored(root: &Path, scope: &Scope, hash: String) -> io::Result<Self> {
-        let state = FileState { hash, ..walk(root, scope, Source::Known)? };
+    pub(crate) fn of_restored(
+        root: &Path,
+        scope: &Scope,
+        staging: &Staging,
+        hash: String,
+    ) -> io::Result<Self> {
+        let state = FileState { hash, ..walk(Files { root, staging, is_live: false }, scope, Mode::Known)? };
         Ok(Self { volume: Some((read_key(root, scope)?, state)), databases: Databases::default() })
+    }
+
+    /// The outline of the bytes that were hashed last.
+    pub(crate) fn outline(&self) -> Arc<Outline> {
+        self.volume.as_ref().map(|(_, state)| state.outline.clone()).unwrap_or_default()
     }
 
     /// Reads the files under `root`, and returns their hash if their bytes are known.
@@ -97,8 +148,8 @@ impl Memo {
             return Ok(state);
         }
         let before = std::mem::take(&mut self.databases);
-        let state =
-            walk(root, scope, Source::Copy { root, files, staging, before, after: &mut self.databases })?;
+        let mode = Mode::Changed { files, before, after: &mut self.databases };
+        let state = walk(Files { root, staging, is_live: false }, scope, mode)?;
         self.volume = Some((key, state.clone()));
         Ok(state)
     }
@@ -114,23 +165,26 @@ fn read_key(root: &Path, scope: &Scope) -> io::Result<u128> {
 }
 
 /// What a walk reads.
-enum Source<'a> {
-    Live(&'a Staging),
-    Copy {
-        root: &'a Path,
+enum Mode<'a> {
+    Everything,
+    /// Everything but the databases whose fingerprints are the same as `before`.
+    Changed {
         files: &'a Fingerprints,
-        staging: &'a Staging,
         before: Databases,
         after: &'a mut Databases,
     },
-    /// Files whose hash is known. The walk only lists the stores that it leaves out.
+    /// Only what an earlier hash has covered.
+    Within(&'a Outline),
+    /// No data, because its hash is known. The walk finds the outline, and the stores that it leaves out.
     Known,
 }
 
-fn walk(root: &Path, scope: &Scope, source: Source<'_>) -> io::Result<FileState> {
-    let mut walk = Walk { source, parts: Vec::new(), uncompared: Vec::new() };
-    let sum = walk.folder(&Folder::root(root)?, scope, false)?;
-    Ok(FileState { hash: file_state::encode(sum.hash, &walk.parts), uncompared: walk.uncompared })
+fn walk(files: Files<'_>, scope: &Scope, mode: Mode<'_>) -> io::Result<FileState> {
+    let outline = Outline::of_empty_volume();
+    let mut walk = Walk { files, mode, parts: Vec::new(), uncompared: Vec::new(), outline };
+    let sum = walk.folder(&Folder::root(files.root)?, &[], scope, false)?;
+    let hash = file_state::encode(sum.hash, &walk.parts);
+    Ok(FileState { hash, uncompared: walk.uncompared, outline: Arc::new(walk.outline) })
 }
 
 /// The hashes of some parts, combined in a way that does not depend on their order.
@@ -150,16 +204,35 @@ impl Sum {
 }
 
 struct Walk<'a> {
-    source: Source<'a>,
+    files: Files<'a>,
+    mode: Mode<'a>,
+    outline: Outline,
     parts: Vec<(Part, u32)>,
     uncompared: Vec<String>,
 }
 
 impl Walk<'_> {
     /// Within the directory of a store, only SQLite databases are compared.
-    fn folder(&mut self, folder: &Folder, scope: &Scope, is_in_store: bool) -> io::Result<Sum> {
+    fn folder(
+        &mut self,
+        folder: &Folder,
+        siblings: &[OsString],
+        scope: &Scope,
+        is_in_store: bool,
+    ) -> io::Result<Sum> {
         let (names, excluded): (Vec<_>, Vec<_>) = folder.retained(&scope.excluded)?.into_iter().unzip();
-        let store = if is_in_store { None } else { stores::of_folder(&names) };
+        if scope.omits_indexes && stores::is_chroma_index(&names, siblings) {
+            return Ok(Sum::default());
+        }
+        let store = if is_in_store {
+            None
+        } else if scope.omits_indexes && stores::is_lance(folder.path.file_name().unwrap_or_default(), &names)
+        {
+            Some("LanceDB")
+        } else {
+            stores::of_folder(&names)
+        };
+        let is_in_store = is_in_store || store.is_some();
         let name = format!("{}/", folder.path.display());
         if let Some(store) = store {
             self.skip(if name == "/" { "./" } else { &name }, store);
@@ -169,8 +242,11 @@ impl Walk<'_> {
         for (name, excluded) in names.iter().zip(excluded) {
             background::checkpoint()?;
             let Some(ignored) = scope.ignored.within(&name.to_string_lossy()) else { continue };
-            let scope = Scope { ignored, excluded };
-            match self.entry(folder, name, &names, &scope, is_in_store || store.is_some()) {
+            if !is_in_store && is_unknown_log(folder, name, &names, &scope.ignored) {
+                self.skip(&folder.path.join(name).to_string_lossy(), "log of an unknown database");
+            }
+            let scope = Scope { ignored, excluded, omits_indexes: scope.omits_indexes };
+            match self.entry(folder, name, &names, &scope, is_in_store) {
                 // It was temporary.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 found => sum.add(found?),
@@ -192,16 +268,27 @@ impl Walk<'_> {
         is_in_store: bool,
     ) -> io::Result<Sum> {
         let path = folder.path.join(name);
-        match FileType::from_raw_mode(folder.stat(name)?.st_mode) {
-            FileType::Directory => self.folder(&folder.subfolder(name)?, scope, is_in_store),
-            FileType::Symlink if !is_in_store && !stores::is_auxiliary(name, siblings) => {
+        let kind = FileType::from_raw_mode(folder.stat(name)?.st_mode);
+        if kind == FileType::Directory {
+            return self.folder(&folder.subfolder(name)?, siblings, scope, is_in_store);
+        }
+        let is_new = matches!(&self.mode, Mode::Within(earlier) if earlier.lacks(&path));
+        if is_new || stores::is_auxiliary(name, siblings) {
+            return Ok(Sum::default());
+        }
+        self.outline.add_file(&path);
+        match kind {
+            FileType::Symlink if !is_in_store => {
                 Ok(self.add(&path, None, xxh3_128(folder.link_target(name)?.as_bytes())))
             }
-            FileType::RegularFile if !stores::is_auxiliary(name, siblings) => {
-                let mut head = Vec::new();
-                folder.open(name)?.take(stores::HEAD_BYTES).read_to_end(&mut head)?;
+            FileType::RegularFile if scope.omits_indexes && name == stores::CHROMA => {
+                self.skip(&path.to_string_lossy(), "Chroma");
+                Ok(Sum::default())
+            }
+            FileType::RegularFile => {
+                let head = read_head(folder, name)?;
                 if head.starts_with(sqlite::MAGIC) {
-                    return self.database(folder, name, &scope.ignored);
+                    return self.database(folder, name, scope);
                 }
                 if head.is_empty() || is_in_store {
                     return Ok(Sum::default());
@@ -210,7 +297,7 @@ impl Walk<'_> {
                     self.skip(&path.to_string_lossy(), store);
                     return Ok(Sum::default());
                 }
-                if let Source::Known = self.source {
+                if let Mode::Known = self.mode {
                     return Ok(Sum::default());
                 }
                 Ok(self.add(&path, None, content_hash(folder, name)?))
@@ -219,27 +306,47 @@ impl Walk<'_> {
         }
     }
 
-    fn database(&mut self, folder: &Folder, name: &OsStr, ignored: &Ignored) -> io::Result<Sum> {
+    fn database(&mut self, folder: &Folder, name: &OsStr, scope: &Scope) -> io::Result<Sum> {
         let path = folder.path.join(name);
-        let read =
-            |database: Database| database.hashes(ignored).map_err(|error| sqlite::unreadable(&path, &error));
-        let tables = match &mut self.source {
-            Source::Live(staging) => read(Database::stage(folder, name, staging)?)?,
-            Source::Copy { root, files, staging, before, after } => {
-                let tables = match before.take(&path, files) {
-                    Some(tables) => tables,
-                    None => read(Database::in_copy(root, folder, name, staging)?)?,
-                };
-                after.insert(&path, files, &tables);
-                tables
-            }
-            Source::Known => Vec::new(),
+        let known = match &mut self.mode {
+            Mode::Changed { files, before, .. } => before.take(&path, files),
+            Mode::Everything | Mode::Within(_) | Mode::Known => None,
         };
+        let contents = known.map_or_else(|| self.read_database(folder, name, scope), Ok)?;
+        if let Mode::Changed { files, after, .. } = &mut self.mode {
+            after.insert(&path, files, &contents);
+        }
+        for table in &contents.schema.contentless {
+            self.skip(&format!("{}#{table}", path.display()), "contentless FTS5 table");
+        }
+        self.outline.add_schema(&path, contents.schema);
         let mut sum = Sum::default();
-        for (table, hash) in tables {
+        for (table, hash) in contents.tables {
             sum.add(self.add(&path, Some(table), hash));
         }
         Ok(sum)
+    }
+
+    fn read_database(&self, folder: &Folder, name: &OsStr, scope: &Scope) -> io::Result<Contents> {
+        let path = folder.path.join(name);
+        let unreadable = |error: rusqlite::Error| sqlite::unreadable(&path, &error);
+        let Files { root, staging, is_live } = self.files;
+        let database = match is_live {
+            true => Database::stage(folder, name, staging)?,
+            false => Database::in_copy(root, folder, name, staging)?,
+        };
+        let mut schema = Arc::new(database.schema(&scope.ignored, scope.omits_indexes).map_err(unreadable)?);
+        if let Mode::Within(outline) = &self.mode
+            && let Some(earlier) = outline.schema(&path)
+            && schema.extends(earlier)
+        {
+            schema = earlier.clone();
+        }
+        let tables = match self.mode {
+            Mode::Known => Vec::new(),
+            _ => database.hashes(&schema).map_err(unreadable)?,
+        };
+        Ok(Contents { schema, tables })
     }
 
     fn add(&mut self, path: &Path, table: Option<String>, content: u128) -> Sum {
@@ -261,6 +368,26 @@ impl Walk<'_> {
             self.uncompared.push(format!("{} ({store})", decree_wire::shown::truncate(path)));
         }
     }
+}
+
+fn read_head(folder: &Folder, name: &OsStr) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    folder.open(name)?.take(stores::HEAD_BYTES).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+/// Whether a file is a write-ahead log with commits that the hash omits, although it covers the database. An encrypted
+/// SQLite database has such a log.
+fn is_unknown_log(folder: &Folder, name: &OsStr, siblings: &[OsString], ignored: &Ignored) -> bool {
+    let Some(owner) = stores::owner_of_log(name, siblings) else { return false };
+    let head = |name: &OsStr| {
+        let is_file = FileType::from_raw_mode(folder.stat(name).ok()?.st_mode) == FileType::RegularFile;
+        if is_file { read_head(folder, name).ok() } else { None }
+    };
+    let is_known = |head: Vec<u8>| head.starts_with(sqlite::MAGIC) || stores::of_file(&head).is_some();
+    ignored.within(&owner.to_string_lossy()).is_some()
+        && head(name).is_some_and(|head| !head.is_empty())
+        && !head(owner).is_some_and(is_known)
 }
 
 fn content_hash(folder: &Folder, name: &OsStr) -> io::Result<u128> {

@@ -3,16 +3,23 @@
 use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
+use super::outline::MAX_OBJECTS;
+use super::schema::Schema;
 use super::sqlite::{self, TableHashes};
 use super::stores;
 use crate::snapshot::ignored::{Ignored, database_of};
 use crate::snapshot::volume::content::Fingerprints;
 
-/// Limit on the tables whose hashes are kept.
-const MAX_TABLES: usize = 16_384;
+/// What a walk has read from one database.
+#[derive(Clone, Debug)]
+pub(super) struct Contents {
+    pub(super) schema: Arc<Schema>,
+    pub(super) tables: TableHashes,
+}
 
 /// The fingerprints of a database, its log and its journal.
 type DatabaseKey = [Option<u128>; 3];
@@ -20,21 +27,21 @@ type DatabaseKey = [Option<u128>; 3];
 /// The databases of one walk.
 #[derive(Debug, Default)]
 pub(super) struct Databases {
-    hashes: BTreeMap<PathBuf, (DatabaseKey, TableHashes)>,
-    tables: usize,
+    hashes: BTreeMap<PathBuf, (DatabaseKey, Contents)>,
+    objects: usize,
 }
 
 impl Databases {
     /// Removes the database at `path`, and returns its hashes if its bytes are the same in `files`.
-    pub(super) fn take(&mut self, path: &Path, files: &Fingerprints) -> Option<TableHashes> {
+    pub(super) fn take(&mut self, path: &Path, files: &Fingerprints) -> Option<Contents> {
         let (key, hashes) = self.hashes.remove(path)?;
         (key == database_key(path, files)).then_some(hashes)
     }
 
-    pub(super) fn insert(&mut self, path: &Path, files: &Fingerprints, hashes: &TableHashes) {
-        self.tables += hashes.len().max(1);
-        if self.tables <= MAX_TABLES && files.contains_key(path) {
-            self.hashes.insert(path.to_owned(), (database_key(path, files), hashes.clone()));
+    pub(super) fn insert(&mut self, path: &Path, files: &Fingerprints, contents: &Contents) {
+        self.objects += contents.schema.objects.len().max(1);
+        if self.objects <= MAX_OBJECTS && files.contains_key(path) {
+            self.hashes.insert(path.to_owned(), (database_key(path, files), contents.clone()));
         }
     }
 }

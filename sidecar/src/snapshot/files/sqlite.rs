@@ -11,9 +11,12 @@ use std::path::{Path, PathBuf};
 use rusqlite::config::DbConfig;
 use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, ErrorCode, MAIN_DB, OpenFlags, Row, ffi};
+use rusqlite::{Connection, ErrorCode, MAIN_DB, OpenFlags, OptionalExtension, Row, ffi};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
+use super::fts5::{self, Shadow};
+pub(super) use super::schema::Table;
+use super::schema::{Column, Object, Schema};
 use super::stamp::{Stamp, while_unchanged};
 use crate::snapshot::ignored::Ignored;
 use crate::snapshot::staging::Staging;
@@ -38,6 +41,7 @@ const OBJECTS: &str = "SELECT type, name, sql, rootpage FROM sqlite_schema \
                        WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_stat%' ESCAPE '\\' ORDER BY name";
 /// The columns that are stored, sorted so that their order in the table does not count.
 const COLUMNS: &str = "SELECT name, pk, hidden FROM pragma_table_xinfo(?1) ORDER BY name";
+const DEFINITION: &str = "SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = ?1";
 
 /// Names of tables with their hashes.
 pub(super) type TableHashes = Vec<(String, u128)>;
@@ -57,19 +61,6 @@ impl Drop for StagedFiles {
             let _ = fs::remove_file(with_suffix(self.0.as_os_str(), suffix));
         }
     }
-}
-
-/// The compared columns of a table.
-pub(super) struct Table {
-    name: String,
-    pub(super) columns: Vec<Column>,
-    /// The name by which to select the row ID, if large values can be read in pieces.
-    row_id: Option<&'static str>,
-}
-
-pub(super) struct Column {
-    pub(super) name: String,
-    pub(super) is_key: bool,
 }
 
 pub(super) fn unreadable(path: &Path, error: &rusqlite::Error) -> io::Error {
@@ -130,28 +121,60 @@ impl Database {
         }
     }
 
-    /// The hash of each table that has rows, and that of the schema unless it is empty.
-    pub(super) fn hashes(&self, ignored: &Ignored) -> rusqlite::Result<TableHashes> {
-        let mut hashes = Vec::new();
+    /// Reads what is to be hashed, but no rows.
+    pub(super) fn schema(&self, ignored: &Ignored, omits_indexes: bool) -> rusqlite::Result<Schema> {
         let version: u32 = self
             .connection
             .query_row("PRAGMA user_version", [], |row| Ok(row.get::<_, i32>(0)?.cast_unsigned()))?;
-        let mut schema = u128::from(version);
+        let mut schema = Schema { hash: version.into(), ..Schema::default() };
         let mut statement = self.connection.prepare(OBJECTS)?;
         let mut objects = statement.query([])?;
         while let Some(object) = objects.next()? {
             let name: String = object.get(1)?;
             let Some(ignored) = ignored.within(&name) else { continue };
-            schema = schema.wrapping_add(definition_hash(object.get_ref(2)?.as_bytes()?));
-            // A virtual table has no page. Its data is in ordinary tables.
-            if object.get_ref(0)?.as_str()? == "table" && object.get::<_, Option<i64>>(3)? > Some(0) {
-                let sum = self.table_hash(self.table(&name, &ignored)?)?;
-                hashes.push((name, sum));
+            let sql = object.get_ref(2)?.as_bytes()?;
+            let definition = definition_hash(sql);
+            schema.hash = schema.hash.wrapping_add(definition);
+            if omits_indexes && fts5::Definition::parse(sql).is_some_and(|table| table.is_contentless()) {
+                schema.contentless.push(name.clone());
             }
+            // A virtual table has no page. Its data is in ordinary tables.
+            let has_rows =
+                object.get_ref(0)?.as_str()? == "table" && object.get::<_, Option<i64>>(3)? > Some(0);
+            let table = if !has_rows || omits_indexes && self.shadow(&name)? == Some(Shadow::Index) {
+                None
+            } else if omits_indexes {
+                Some(self.table(&name, &ignored)?)
+            } else {
+                Some(self.stored_table(&name, &ignored)?)
+            };
+            schema.objects.push(Object { name, definition, table });
         }
-        hashes.extend(ignored.within(SCHEMA).map(|_| (SCHEMA.to_owned(), schema)));
+        if ignored.within(SCHEMA).is_none() {
+            schema.hash = 0;
+        }
+        Ok(schema)
+    }
+
+    /// The hash of each table in `schema` that has rows, and that of the schema unless it is empty.
+    pub(super) fn hashes(&self, schema: &Schema) -> rusqlite::Result<TableHashes> {
+        let mut hashes = Vec::new();
+        for table in schema.objects.iter().filter_map(|object| object.table.as_ref()) {
+            hashes.push((table.name.clone(), self.table_hash(table.clone())?));
+        }
+        hashes.push((SCHEMA.to_owned(), schema.hash));
         hashes.retain(|(_, hash)| *hash != 0);
         Ok(hashes)
+    }
+
+    /// The table's role, if it belongs to an FTS5 table.
+    fn shadow(&self, name: &str) -> rusqlite::Result<Option<Shadow>> {
+        let Some((owner, shadow)) = fts5::owner(name) else { return Ok(None) };
+        let parsed = self
+            .connection
+            .query_row(DEFINITION, [owner], |row| Ok(fts5::Definition::parse(row.get_ref(0)?.as_bytes()?)));
+        let is_shadow = parsed.optional()?.flatten().is_some_and(|definition| definition.creates(name));
+        Ok(is_shadow.then_some(shadow))
     }
 
     /// Few tables have a large value, and testing each value's length is slow. So the first scan assumes that there is none.
@@ -181,8 +204,16 @@ impl Database {
         Ok(sum)
     }
 
-    /// `ignored` is what the pointers leave out within this table.
+    /// The columns that the newest rules compare. `ignored` is what the pointers leave out within this table.
     pub(super) fn table(&self, name: &str, ignored: &Ignored) -> rusqlite::Result<Table> {
+        let mut table = self.stored_table(name, ignored)?;
+        if self.shadow(name)? == Some(Shadow::Documents) {
+            table.columns.retain(|column| !fts5::NUMBERING.contains(&column.name.as_str()));
+        }
+        Ok(table)
+    }
+
+    fn stored_table(&self, name: &str, ignored: &Ignored) -> rusqlite::Result<Table> {
         const VIRTUAL: i64 = 2;
         let mut statement = self.connection.prepare(COLUMNS)?;
         let all = statement.query_map([name], |row| {

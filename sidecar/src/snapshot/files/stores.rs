@@ -30,6 +30,11 @@ const FOLDERS: [(&[&str], &str); 7] = [
     (&["segments_", "write.lock"], "Lucene"),
 ];
 
+/// Chroma's database, which has random IDs and timestamps. Each collection's index is in a directory beside it.
+pub(super) const CHROMA: &str = "chroma.sqlite3";
+const CHROMA_INDEX: [&str; 5] =
+    ["data_level0.bin", "header.bin", "index_metadata.pickle", "length.bin", "link_lists.bin"];
+
 /// What stores add to a database's name for its write-ahead log, journal or lock.
 const COMPANIONS: [&str; 5] = ["-wal", "-shm", "-journal", "-lock", ".wal"];
 /// Names that hold process IDs and lock tables, and H2's error log.
@@ -45,10 +50,34 @@ pub(super) fn of_folder(names: &[OsString]) -> Option<&'static str> {
     FOLDERS.into_iter().find(|(starts, _)| starts.iter().all(has)).map(|(_, store)| store)
 }
 
+/// Whether the directory `name` with these entries is a table of LanceDB, or its catalog.
+pub(super) fn is_lance(name: &OsStr, names: &[OsString]) -> bool {
+    (name.as_bytes().ends_with(b".lance") || name == "__manifest")
+        && names.iter().any(|name| name == "_versions")
+}
+
+/// Whether a directory with these entries is one of Chroma's indexes. Its `siblings` are sorted.
+pub(super) fn is_chroma_index(names: &[OsString], siblings: &[OsString]) -> bool {
+    exists(CHROMA.as_bytes(), siblings)
+        && names.iter().all(|name| CHROMA_INDEX.iter().any(|known| name == known))
+}
+
+/// The one of the sorted `siblings` whose write-ahead log would have this name.
+pub(super) fn owner_of_log<'a>(name: &'a OsStr, siblings: &[OsString]) -> Option<&'a OsStr> {
+    let name = name.as_bytes();
+    let owner = name.strip_suffix(b"-wal").or(name.strip_suffix(b".wal"))?;
+    exists(owner, siblings).then(|| OsStr::from_bytes(owner))
+}
+
 /// Whether a file holds no data of its own. `siblings` are sorted.
 pub(super) fn is_auxiliary(name: &OsStr, siblings: &[OsString]) -> bool {
     let name = name.as_bytes();
-    let exists = |database: &[u8]| siblings.binary_search_by(|other| other.as_bytes().cmp(database)).is_ok();
     AUXILIARY.iter().any(|end| name.ends_with(end.as_bytes()))
-        || COMPANIONS.iter().any(|end| name.strip_suffix(end.as_bytes()).is_some_and(exists))
+        || COMPANIONS
+            .iter()
+            .any(|end| name.strip_suffix(end.as_bytes()).is_some_and(|owner| exists(owner, siblings)))
+}
+
+fn exists(name: &[u8], siblings: &[OsString]) -> bool {
+    siblings.binary_search_by(|other| other.as_bytes().cmp(name)).is_ok()
 }

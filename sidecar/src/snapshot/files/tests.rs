@@ -7,7 +7,6 @@ use tempfile::TempDir;
 
 use super::rows::first_row_difference;
 use super::*;
-use crate::snapshot::staging::StagingArea;
 
 const USERS: &str = "CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT, seen INTEGER);";
 
@@ -38,10 +37,14 @@ impl Volume {
     }
 
     fn state(&self, pointers: &[&str]) -> io::Result<FileState> {
+        self.state_at(INDEXES_LEVEL, pointers)
+    }
+
+    fn state_at(&self, level: u32, pointers: &[&str]) -> io::Result<FileState> {
         let scratch = tempfile::tempdir().unwrap();
         let staging = StagingArea::new(scratch.path(), None).create().unwrap();
         let pointers: Vec<String> = pointers.iter().map(|pointer| (*pointer).into()).collect();
-        hash(self.0.path(), &Scope::new(&pointers, &[]), &staging)
+        hash(self.0.path(), &Scope::new(&pointers, &[], level), &staging)
     }
 
     fn fingerprints(&self) -> Fingerprints {
@@ -286,9 +289,11 @@ fn a_restored_volume_is_recognized_until_the_application_writes_to_it() {
     let volume = Volume::with_sql(&format!("PRAGMA journal_mode = WAL; {USERS}"));
     let root = volume.0.path();
     fs::write(root.join("dump.rdb"), "REDIS0011").unwrap();
-    let scope = Scope::new(&["/*-wal".into()], &[]);
+    let scope = Scope::new(&["/*-wal".into()], &[], INDEXES_LEVEL);
     let expected = volume.state(&[]).unwrap();
-    let memo = Memo::of_restored(root, &scope, expected.hash.clone()).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let staging = StagingArea::new(scratch.path(), None).create().unwrap();
+    let memo = Memo::of_restored(root, &scope, &staging, expected.hash.clone()).unwrap();
     let connection = volume.connect();
     connection.execute_batch("SELECT * FROM users").unwrap();
     assert_eq!(memo.recall(root, &scope).unwrap(), Some(expected));
@@ -302,7 +307,7 @@ fn an_excluded_file_counts_as_absent() {
         Volume::with_files(&[("notes", b"text"), ("PG_VERSION", b"1"), ("x", b"1"), ("x-wal", b"1")]);
     let scratch = tempfile::tempdir().unwrap();
     let staging = StagingArea::new(scratch.path(), None).create().unwrap();
-    let scope = Scope::new(&[], &["/PG_*".into(), "/x".into()]);
+    let scope = Scope::new(&[], &["/PG_*".into(), "/x".into()], INDEXES_LEVEL);
     let restored = Volume::with_files(&[("notes", b"text")]);
     assert_eq!(hash(volume.0.path(), &scope, &staging).unwrap(), restored.state(&[]).unwrap());
 }
@@ -325,11 +330,8 @@ fn the_quick_scan_gives_the_hash_of_the_one_that_reads_large_values_in_pieces() 
                     Ok(())
                 };
                 database.scan(&database.table("t", &Ignored::default()).unwrap(), keep).unwrap();
-                assert_eq!(
-                    database.hashes(&Ignored::default()).unwrap()[0].1,
-                    expected,
-                    "{encoding} {value}"
-                );
+                let schema = database.schema(&Ignored::default(), true).unwrap();
+                assert_eq!(database.hashes(&schema).unwrap()[0].1, expected, "{encoding} {value}");
             }
         }
     }
@@ -340,7 +342,7 @@ fn an_exclusion_takes_no_table_no_log_of_a_kept_store_and_no_similar_directory()
     let files: [(&str, &[u8]); 5] =
         [("MANIFEST-1", b"1"), ("000003.log", b"1"), ("app.log", b"1"), ("x", b"1"), ("x-journal/a", b"1")];
     let volume = Volume::with_files(&files);
-    let scope = Scope::new(&[], &["/*.log".into(), "/x".into(), "/*/users".into()]);
+    let scope = Scope::new(&[], &["/*.log".into(), "/x".into(), "/*/users".into()], INDEXES_LEVEL);
     let retained = Folder::root(volume.0.path()).unwrap().retained(&scope.excluded).unwrap();
     let names: Vec<_> = retained.into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["000003.log", "MANIFEST-1", "x-journal"]);
@@ -348,4 +350,124 @@ fn an_exclusion_takes_no_table_no_log_of_a_kept_store_and_no_similar_directory()
     let database = Volume::with_sql(&format!("{USERS} INSERT INTO users VALUES (1, 'a', 1);"));
     let staging = StagingArea::new(volume.0.path(), None).create().unwrap();
     assert_eq!(hash(database.0.path(), &scope, &staging).unwrap(), database.state(&[]).unwrap());
+}
+
+/// Whether `change` only adds to a volume with a database and some files.
+fn only_adds(change: impl Fn(&Volume)) -> bool {
+    let volume = Volume::with_files(&[("notes", b"text"), ("empty", b"")]);
+    let sql = "INSERT INTO users VALUES (1, 'a', 1), (2, 'b', 1); CREATE TABLE unused (v);
+               CREATE INDEX by_name ON users (name);";
+    volume.connect().execute_batch(&format!("{USERS} {sql}")).unwrap();
+    let root = volume.0.path();
+    let scope = Scope::new(&[], &[], INDEXES_LEVEL);
+    let scratch = tempfile::tempdir().unwrap();
+    let staging = &StagingArea::new(scratch.path(), None).create().unwrap();
+    let earlier = volume.state(&[]).unwrap();
+    assert_eq!(
+        Memo::of_restored(root, &scope, staging, earlier.hash.clone()).unwrap().outline(),
+        earlier.outline
+    );
+    change(&volume);
+    assert_ne!(volume.state(&[]).unwrap().hash, earlier.hash);
+    let [live, copied] =
+        [true, false].map(|is_live| Files { root, staging, is_live }.only_add_to(&earlier, &scope).unwrap());
+    assert_eq!(live, copied);
+    live
+}
+
+#[test]
+fn a_migration_only_adds_if_it_keeps_every_row_column_and_definition() {
+    for (sql, expected) in [
+        ("CREATE INDEX by_seen ON users (seen); PRAGMA user_version = 2", true),
+        ("CREATE TABLE roles (name); INSERT INTO roles VALUES ('admin')", true),
+        ("ALTER TABLE users ADD COLUMN age DEFAULT 3", true),
+        ("CREATE TRIGGER users AFTER INSERT ON users BEGIN SELECT 1; END", true),
+        ("CREATE INDEX by_seen ON users (seen); DELETE FROM users WHERE id = 2", false),
+        ("ALTER TABLE users ADD COLUMN age; UPDATE users SET seen = 2", false),
+        ("ALTER TABLE users RENAME COLUMN seen TO visited; ALTER TABLE users ADD COLUMN age", false),
+        ("DELETE FROM users", false),
+        ("INSERT INTO unused VALUES (1)", false),
+        ("DROP TABLE unused", false),
+        ("DROP INDEX by_name", false),
+    ] {
+        assert_eq!(only_adds(|volume| volume.connect().execute_batch(sql).unwrap()), expected, "{sql}");
+    }
+}
+
+#[test]
+fn a_new_file_only_adds_but_a_changed_or_moved_one_does_not() {
+    for (name, expected) in [("new", true), ("notes", false), ("empty", false)] {
+        assert_eq!(
+            only_adds(|volume| fs::write(volume.0.path().join(name), "x").unwrap()),
+            expected,
+            "{name}"
+        );
+    }
+    for name in ["notes", "app.db"] {
+        assert!(!only_adds(
+            |volume| fs::rename(volume.0.path().join(name), volume.0.path().join("old")).unwrap()
+        ));
+    }
+}
+
+fn are_equal_at_level_20(left: &Volume, right: &Volume) -> bool {
+    left.state_at(20, &[]).unwrap().hash == right.state_at(20, &[]).unwrap().hash
+}
+
+#[test]
+fn fts5_counts_by_its_content_in_any_order_from_level_21() {
+    let with_texts = |texts: [&str; 2]| {
+        let inserts = texts.map(|text| format!("INSERT INTO words VALUES ('{text}');")).concat();
+        Volume::with_sql(&format!("create virtual table words using FTS5 (body); {inserts}"))
+    };
+    let left = with_texts(["green tea", "coffee"]);
+    let right = with_texts(["coffee", "green tea"]);
+    assert_eq!(differences(&left, &right, &[]), [""; 0]);
+    assert!(!are_equal_at_level_20(&left, &right));
+    assert_eq!(differences(&left, &with_texts(["black tea", "coffee"]), &[]), ["/app.db/words_content"]);
+    assert_eq!(left.state(&[]).unwrap().uncompared, [""; 0]);
+}
+
+#[test]
+fn tables_that_are_only_named_like_those_of_fts5_are_compared_and_a_contentless_one_is_listed() {
+    let with_id = |id: u8| {
+        Volume::with_sql(&format!(
+            "{USERS} CREATE TABLE users_data (id); INSERT INTO users_data VALUES ({id});
+             CREATE TABLE posts_content (id, body); INSERT INTO posts_content VALUES ({id}, 'a');
+             CREATE VIRTUAL TABLE posts USING fts5(body, content = 'posts_content');
+             CREATE VIRTUAL TABLE bare USING fts5(body, content = '');"
+        ))
+    };
+    assert_eq!(differences(&with_id(1), &with_id(2), &[]), ["/app.db/posts_content", "/app.db/users_data"]);
+    assert_eq!(with_id(1).state(&[]).unwrap().uncompared, ["app.db#bare (contentless FTS5 table)"]);
+}
+
+#[test]
+fn chroma_and_lancedb_are_left_out_from_level_21_but_the_files_beside_them_are_not() {
+    let with = |noise: u8, upload: u8| {
+        Volume::with_files(&[
+            ("chroma.sqlite3", &[noise]),
+            (&format!("index-{noise}/header.bin"), &[noise]),
+            ("notes.lance/_versions/1.manifest", &[noise]),
+            ("notes.lance/data/a.lance", &[noise]),
+            ("uploads/header.bin", &[upload]),
+            ("uploads/photo", b"1"),
+        ])
+    };
+    assert_eq!(differences(&with(1, 1), &with(2, 2), &[]), ["/uploads/header.bin"]);
+    assert!(!are_equal_at_level_20(&with(1, 1), &with(2, 1)));
+    assert_eq!(
+        with(1, 1).state(&[]).unwrap().uncompared,
+        ["chroma.sqlite3 (Chroma)", "notes.lance/ (LanceDB)"]
+    );
+}
+
+#[test]
+fn only_a_log_that_is_not_read_is_listed() {
+    let volume =
+        Volume::with_files(&[("a.db", b"secret"), ("a.db-wal", b"1"), ("b.db", b"1"), ("b.db-wal", b"")]);
+    let connection = volume.connect();
+    connection.execute_batch(&format!("PRAGMA journal_mode = WAL; {USERS}")).unwrap();
+    assert_eq!(volume.state(&[]).unwrap().uncompared, ["a.db-wal (log of an unknown database)"]);
+    assert_eq!(volume.state(&["/a.db"]).unwrap().uncompared, [""; 0]);
 }
