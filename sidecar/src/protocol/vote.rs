@@ -1,5 +1,8 @@
 //! What an agent says about its replica at one position.
 
+use decree_wire::position::Position;
+use serde::{Deserialize, Serialize};
+
 /// Ends each message about a class in which no majority agrees.
 pub(crate) const NO_MAJORITY_REMEDY: &str = "to keep one pod's state, run `decree resync`";
 
@@ -12,6 +15,36 @@ const MAX_ERROR_CHARS: usize = 200;
 /// The digest, optionally followed by `/`, a hash of the state check's path, `/` and the state's hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Vote(pub(crate) String);
+
+/// What an agent adds to a vote with a state. Notes carry this, so the fields are a format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CheckContext {
+    /// The state has been the same since this entry, as far as commands are concerned.
+    pub(crate) since: Position,
+    pub(crate) standing: Standing,
+    /// A short hash of the schemas of the volume's databases, or 0.
+    pub(crate) schema: u32,
+}
+
+/// What an agent knows against its own state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Standing {
+    Sound,
+    /// Only that another agent has differed.
+    Disputed,
+    /// It has changed without a command.
+    Changed,
+    /// Its replay did not reproduce a recorded state.
+    NotReproduced,
+}
+
+impl Standing {
+    /// Whether the agent's own checks have found a fault.
+    pub(crate) fn has_warning(self) -> bool {
+        matches!(self, Self::Changed | Self::NotReproduced)
+    }
+}
 
 impl Vote {
     pub(crate) fn with_state(digest: &str, path: &str, state: &str) -> Self {
@@ -108,6 +141,15 @@ pub(crate) fn blocking_check_error(votes: &[(&str, Vote)]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_encoding_of_a_context_is_stable() {
+        let context = CheckContext { since: Position(4), standing: Standing::NotReproduced, schema: 7 };
+        assert_eq!(
+            serde_json::to_string(&context).unwrap(),
+            r#"{"since":4,"standing":"notReproduced","schema":7}"#
+        );
+    }
 
     #[test]
     fn a_failed_check_is_blamed_only_if_the_digests_allow_a_majority() {

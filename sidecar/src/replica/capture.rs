@@ -3,13 +3,12 @@
 //! From protocol level 21, commands wait only for the copy. A background job then hashes it, compresses it and votes.
 
 use decree_wire::document::snapshots::Source;
-use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::checks::check::{self, Check, Checked, Occasion};
-use super::checks::worker::wait_for_handlers;
+use super::checks::worker::{has_open_calls, wait_for_handlers};
 use super::checks::{Checks, read_state};
 use super::context::Context;
 use super::core::current::Current;
@@ -186,13 +185,18 @@ impl<'a> Round<'a> {
         let staging = self.access.snapshots.staging()?.create()?;
         let (state, frozen) =
             match self.access.snapshots.settings().map(|settings| settings.source()).unwrap_or_default() {
-                Source::Commands { rules } => (DraftState::Captured(CapturedState::Commands(rules)), None),
+                Source::Commands { rules } => {
+                    if has_open_calls(self.context) {
+                        self.wait_for_worker().await?;
+                    }
+                    (DraftState::Captured(CapturedState::Commands(rules)), None)
+                }
                 source => self.copy_state(source, &staging, &id, occasion).await?,
             };
         // After the copy, so that the hash also shows a loss of state during it.
         let check = self.read_state(occasion, frozen).await;
         let context = self.context;
-        let had_changed = context.state.status.read().findings.has_warning(reason::STATE_CHANGED);
+        let had_changed = context.state.status.read().findings.has_altered_state;
         let is_chosen = context.admission.is_chosen();
         let Current { checkpoint, settings, totals, schedules, subscriptions } = self.current;
         let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();

@@ -25,19 +25,24 @@ use crate::util::background::{self, Job};
 
 pub(super) mod check;
 pub(super) mod file_checker;
+pub(super) mod limiter;
 mod pacing;
 mod peers;
+pub(super) mod recorded;
 pub(super) mod replay;
 mod server_header;
 pub(super) mod state;
 pub(super) mod state_checker;
 #[cfg(test)]
 mod tests;
+mod warnings;
 pub(super) mod worker;
 
 use check::{Check, Checked, Occasion};
+use limiter::LimiterCheck;
 use pacing::PacingTracker;
 use peers::PeerCheck;
+use recorded::RecordedHash;
 use replay::ReplayCheck;
 use state::{LateCheck, LateResult, StateChecks};
 use state_checker::StateChecker;
@@ -51,6 +56,9 @@ pub(super) struct Checks {
     pub(super) peers: PeerCheck,
     pub(super) state: StateChecks,
     pub(super) pacing: PacingTracker,
+    pub(super) limiter: LimiterCheck,
+    /// The state with which the replay is still to be compared.
+    pub(super) recorded: Option<RecordedHash>,
 }
 
 impl Checks {
@@ -77,7 +85,36 @@ impl Checks {
             findings.clone(),
         );
         let pacing = PacingTracker::new(context.state.history.clone(), context.state.journal.clone());
-        Self { replay, peers, pacing, state: StateChecks::new(state_checker, findings.clone()) }
+        let state = StateChecks::new(state_checker, context.state.journal.clone(), findings.clone());
+        let snapshots = context.snapshots.as_ref().map(|access| access.snapshots.clone());
+        Self {
+            replay,
+            peers,
+            pacing,
+            state,
+            limiter: LimiterCheck::new(snapshots, findings.clone()),
+            recorded: None,
+        }
+    }
+
+    /// Ends the warnings that no longer hold, and exchanges votes. The replica has caught up, and is at `position`.
+    pub(super) fn poll(&mut self, position: Position) -> Result<(), Error> {
+        let warnings = &mut self.state.warnings;
+        if warnings.doubts().not_reproduced.is_some_and(|position| self.replay.is_accepted(position)) {
+            warnings.set_not_reproduced(None)?;
+        }
+        let had_change = warnings.doubts().change.is_some();
+        if let Some(confirmation) = self.peers.confirmation() {
+            warnings.confirm(confirmation)?;
+        }
+        if had_change && warnings.doubts().change.is_none() {
+            tracing::info!(%position, "a majority has confirmed the changed state");
+            self.peers.accept_change()?;
+        }
+        warnings.report_replay();
+        self.peers.set_standing(warnings.doubts().standing());
+        self.peers.poll(position, self.state.interval_ms().is_some());
+        Ok(())
     }
 
     /// The interval between the checks that interrupt commands, if there are any.
@@ -153,8 +190,9 @@ impl Checks {
     }
 
     fn report(&mut self, checked: &Checked, work: Duration) -> Result<(), Error> {
-        let Some(found) = self.state.report(checked, work) else { return Ok(()) };
-        self.peers.state_checked(found, checked.changed_from.is_some())
+        let Some(found) = self.state.report(checked, work)? else { return Ok(()) };
+        self.peers.set_standing(self.state.warnings.doubts().standing());
+        self.peers.state_checked(found, checked)
     }
 
     /// Where to spool an export, if it is processed after commands have resumed.
@@ -194,7 +232,7 @@ pub(super) async fn check_state(
     let hashing = context.snapshots.as_ref().map(|access| access.snapshots.begin_hashing(None));
     let Some(check) = read_state(context, dispatcher, checks, position, occasion, None).await else { return };
     // Files that no command has touched are not read, which says nothing about the cost of a check.
-    let is_untouched = check.path == file_state::VOLUME && check.expected.is_some();
+    let is_untouched = check.path == file_state::VOLUME && check.earlier.is_some();
     let activity = (occasion == Occasion::Interval && !is_untouched).then_some(Activity::Check);
     checks.finish_late(Some(check), checks.state.pause(), activity, move |_| drop(hashing)).await;
 }

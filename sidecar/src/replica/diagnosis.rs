@@ -130,7 +130,7 @@ pub(super) fn state_differs_after_restore(StateHash { position, path, .. }: &Sta
 pub(super) fn history_mismatch(
     what: &str,
     restored: Option<Restored>,
-    EngineName { namespace, name }: &EngineName,
+    engine: &EngineName,
     accept: Position,
 ) -> Trouble {
     let cause = match restored {
@@ -142,11 +142,48 @@ pub(super) fn history_mismatch(
     };
     let message = format!(
         "The application does not hold the acknowledged state: {what}. {cause} application is not deterministic, or \
-         this version is incompatible with the log and needs rollout.strategy: Handover. \
-         To accept the difference, run: kubectl -n {namespace} annotate \
-         decisionengine {name} --overwrite decree.dev/accept-replay={accept}"
+         this version is incompatible with the log and needs rollout.strategy: Handover. {}",
+        how_to_accept(engine, accept)
     );
     trouble(reason::HISTORY_MISMATCH, message)
+}
+
+fn how_to_accept(EngineName { namespace, name }: &EngineName, position: Position) -> String {
+    format!(
+        "To accept the difference, run: kubectl -n {namespace} annotate decisionengine {name} --overwrite \
+         decree.dev/accept-replay={position}"
+    )
+}
+
+/// Like [`history_mismatch`], if only commands with status 429 differ after a restore.
+pub(super) fn limiter_mismatch(
+    what: &str,
+    snapshot: Position,
+    engine: &EngineName,
+    accept: Position,
+) -> Trouble {
+    let EngineName { namespace, name } = engine;
+    let message = format!(
+        "The application does not hold the acknowledged state: {what}. It was restored from the snapshot at position \
+         {snapshot}, which probably lacks a rate limiter's counters. The agent asks the running pods for a newer one, \
+         once. If it stays halted, run `decree snapshot {name} -n {namespace}` while no client is limited, and \
+         delete this pod. {}",
+        how_to_accept(engine, accept)
+    );
+    trouble(reason::HISTORY_MISMATCH, message)
+}
+
+/// Why the application is rebuilt once that snapshot exists.
+pub(super) const LIMITER_LOST: &str =
+    "its snapshot lacked a rate limiter's counters, and there is a newer one";
+
+pub(super) fn limiter_not_restored(refused: Position) -> Trouble {
+    let message = format!(
+        "A restored pod accepted the command at position {refused}, which had status 429, and needed a newer snapshot. \
+         Snapshots seem to lack the rate limiter's counters, so restarted pods can diverge or halt. Store the counters \
+         with the application's state, or move the limiter in front of Decree. Then reset the digests."
+    );
+    trouble(reason::LIMITER_NOT_RESTORED, message)
 }
 
 pub(super) fn stream_stopped(position: Position, request: &str, events: u64, idle: bool) -> Trouble {
@@ -167,13 +204,12 @@ pub(super) fn stream_differs(position: Position, request: &str, read: u64, recor
     trouble(reason::NOT_DETERMINISTIC, message)
 }
 
-pub(super) fn call_not_recorded(position: Position, command: &Command, upstream: &str) -> Trouble {
+pub(super) fn call_not_recorded(position: Position, request: &str, upstream: &str) -> Trouble {
     let message = format!(
-        "For the command at position {position} ({}), the request to upstream {upstream} has changed since it was \
+        "For the command at position {position} ({request}), the request to upstream {upstream} has changed since it was \
          recorded, or is new, so the call got status 502. Go back to the version and configuration that sent the \
          original request, such as the same prompt and model. If those are unchanged, find what varies in the request. \
-         To change them, use rollout.strategy: Handover.",
-        describe(command)
+         To change them, use rollout.strategy: Handover."
     );
     trouble(reason::NOT_DETERMINISTIC, message)
 }
@@ -205,13 +241,18 @@ pub(super) fn describe(command: &Command) -> String {
 }
 
 /// The volume's files had the hash `before`, at the previous check or in the snapshot that they were restored from.
-pub(super) fn files_changed(before: &str, found: &StateHash) -> Trouble {
+pub(super) fn files_changed(before: &str, found: &StateHash, only_adds: bool) -> Trouble {
     let parts = file_state::differing_parts(&[before, &found.hash]);
     let example = parts.first().map(|part| format!(", as {}", truncate(&part.pointer(None))));
+    let remedy = if only_adds {
+        "All earlier data is intact, so this warning ends once a majority has the same state."
+    } else {
+        "If a release migrated it correctly, reset the digests, and use rollout.strategy: Handover for the next one. \
+         Otherwise fix the cause, and delete the pod to rebuild it."
+    };
     let message = format!(
         "The application's data changed without a command at position {}: {}. A read, a background job or the \
-         application's start wrote it. If it is not state, list it in app.stateCheckIgnore{}. Otherwise fix the cause, \
-         and delete the pod to rebuild it.",
+         application's start wrote it. If it is not state, list it in app.stateCheckIgnore{}. {remedy}",
         found.position,
         file_state::describe(&parts),
         example.unwrap_or_default()
@@ -219,10 +260,20 @@ pub(super) fn files_changed(before: &str, found: &StateHash) -> Trouble {
     trouble(reason::STATE_CHANGED, message)
 }
 
+pub(super) fn state_not_reproduced(position: Position) -> Trouble {
+    let message = format!(
+        "The rebuilt application had another state at position {position} than its class recorded there, although its \
+         responses match. It is another version, or depends on more than the commands, such as on the times of files. \
+         Check its data, because snapshots continue. If the data is right, reset the digests."
+    );
+    trouble(reason::NOT_DETERMINISTIC, message)
+}
+
 pub(super) fn state_changed(path: &str, position: Position) -> Trouble {
     let message = format!(
         "The response to GET {} changed at position {position}, although the application received no command. \
-         It lost state, runs several workers, or was modified outside the log. Restart the application to rebuild it.",
+         It lost state, runs several workers, or was modified outside the log. Restart the application to rebuild it, \
+         or reset the digests if the new state is right.",
         truncate(path)
     );
     trouble(reason::STATE_CHANGED, message)
@@ -275,8 +326,8 @@ pub(super) fn several_workers() -> Trouble {
 
 /// A warning, unlike [`several_workers`].
 pub(super) fn workers_share_volume() -> Trouble {
-    let message = "Several worker processes share the snapshot volume, so commands and snapshots may not wait for a \
-                   handler that goes on after its response. Write every change to the volume before responding, and \
+    let message = "Several worker processes share the snapshot volume, and each has its own memory. \
+                   Write every change to the volume before the handler ends, and \
                    keep no state in a worker's memory. Or run one worker, for example with --workers 1.";
     trouble(reason::PRE_FORK_SERVER, message.to_owned())
 }
@@ -410,8 +461,8 @@ pub(super) fn awaiting_snapshot() -> Trouble {
 pub(super) const PARTLY_RESTORED: &str = "restoring a snapshot was interrupted";
 
 /// Why an application that was listening before its journal was discarded must be rebuilt.
-pub(super) const SURVIVED: &str =
-    "the boot id changed while it kept running, so it may hold commands that the sidecar has no record of";
+pub(super) const SURVIVED: &str = "the boot id changed, or the sidecar's disk was restored, while it kept running, so it may hold \
+    commands that the sidecar has no record of";
 
 /// The snapshot at `position` is being restored. `None` means that it is still being located.
 pub(super) fn restoring(position: Option<Position>) -> Trouble {
@@ -516,7 +567,8 @@ pub(super) fn not_processed(position: Position, why: &str) -> Trouble {
 pub(super) fn rate_limited(position: Position, command: &Command) -> Trouble {
     let remedy = if command.extensions.contains_key(name::ENTROPY) {
         "The hook's clock is frozen during retries, so a rate limit's window never ends. If the limiter counts only \
-         commands, add 429 to the rule's finalStatuses. Otherwise move it in front of Decree."
+         commands, and any snapshot includes its counters, add 429 to the rule's finalStatuses. Otherwise move it in \
+         front of Decree."
     } else {
         "If that is a rate limit, move it in front of Decree, because it would refuse other commands in a replay."
     };
@@ -577,7 +629,7 @@ mod tests {
 
     #[test]
     fn a_missing_call_is_blamed_on_its_request_and_no_advice_hides_a_difference() {
-        let missing = call_not_recorded(Position(9), &Command::default(), "llm").message;
+        let missing = call_not_recorded(Position(9), "POST /", "llm").message;
         assert!(missing.contains("the request to upstream llm has changed"), "{missing}");
         for message in [missing, not_deterministic(Position(9), None).message] {
             let misleading = ["clock", "time", "app.deterministic", "digest"];

@@ -11,9 +11,11 @@ use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+pub(super) mod doubts;
 #[cfg(test)]
 mod tests;
 pub(super) mod timeline;
+pub(super) mod witnesses;
 
 /// An agent that has ignored this many requests no longer weighs against the agents that agree with this one.
 const MAX_UNANSWERED: u8 = 3;
@@ -166,6 +168,17 @@ impl Peers {
         let mut own_past = Dissenter::new(Point { position, aspect: Aspect::State });
         own_past.unanswered = MAX_UNANSWERED;
         self.dissenters.insert(own.to_owned(), own_past);
+    }
+
+    /// That change has been undone or confirmed.
+    pub(super) fn change_ended(&mut self, own: &str) {
+        self.dissenters.remove(own);
+        self.settle();
+    }
+
+    /// Whether the dispute is with more than the earlier state of this instance, in pod `own`.
+    pub(super) fn differs_from_others(&self, own: &str) -> bool {
+        self.open().any(|(pod, _)| pod != own)
     }
 
     /// This agent's request for votes is in the log.

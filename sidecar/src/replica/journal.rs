@@ -18,6 +18,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::core::identity::IdentityKey;
+use super::dispute::doubts::{Doubts, StoredDoubts};
 use super::dispute::{Dispute, StoredDispute};
 use super::schema::{
     ApplyResult, Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
@@ -33,8 +34,9 @@ mod format;
 pub(crate) mod fuzz;
 mod identity_index;
 mod intent;
+mod missing_write;
 pub(super) mod open;
-mod owner;
+pub(super) mod owner;
 pub(super) mod record;
 pub(crate) mod resolve;
 mod store;
@@ -62,6 +64,7 @@ const REPLAY_TARGET: &str = "remembered";
 const MISMATCH: &str = "differs";
 const CONTRADICTIONS: &str = "contradictions";
 const DISPUTE: &str = "dispute";
+const DOUBTS: &str = "doubts";
 /// Written only once the log is at protocol level 21, at which older sidecars halt.
 const PACING: &str = "pacing";
 const REBOOTED: &str = "rebooted";
@@ -105,6 +108,8 @@ pub(super) trait FindingStore: Send + Sync + std::fmt::Debug {
 
     fn save_dispute(&self, dispute: Option<&Dispute>) -> Result<(), Error>;
 
+    fn save_doubts(&self, doubts: &Doubts) -> Result<(), Error>;
+
     fn save_pacing(&self, pacing: &Pacing) -> Result<(), Error>;
 }
 
@@ -129,6 +134,11 @@ impl FindingStore for Journal {
     fn save_dispute(&self, dispute: Option<&Dispute>) -> Result<(), Error> {
         let stored = dispute.cloned().map(StoredDispute::V1);
         self.write(|batch| put_or_remove(batch, DISPUTE, stored.as_ref()))
+    }
+
+    fn save_doubts(&self, doubts: &Doubts) -> Result<(), Error> {
+        let stored = (*doubts != Doubts::default()).then(|| StoredDoubts::V1(doubts.clone()));
+        self.write(|batch| put_or_remove(batch, DOUBTS, stored.as_ref()))
     }
 
     fn save_pacing(&self, pacing: &Pacing) -> Result<(), Error> {
@@ -172,6 +182,7 @@ impl Journal {
                 SURVIVOR,
                 CONTRADICTIONS,
                 DISPUTE,
+                DOUBTS,
                 PACING,
             ] {
                 batch.remove(row);

@@ -51,12 +51,13 @@ impl Observers {
         &'a mut self,
         checks: &'a mut Checks,
     ) -> impl Iterator<Item = &'a mut (dyn Observer + 'static)> {
-        let built_in: [&mut (dyn Observer + 'static); 8] = [
+        let built_in: [&mut (dyn Observer + 'static); 9] = [
             &mut checks.replay,
             &mut checks.peers,
             &mut self.rounds,
             &mut checks.state,
             &mut checks.pacing,
+            &mut checks.limiter,
             &mut self.streams,
             &mut self.keyless,
             &mut self.log_state,

@@ -18,7 +18,7 @@ use super::delivery::report::Reporter;
 use super::handle::Handle;
 use super::journal::open::Recovered;
 use super::journal::{Error, Journal};
-use super::monitor::Monitor;
+use super::monitor::{Monitor, handlers};
 use super::observers::Observers;
 use super::pipeline::{Pipeline, SkipWatch};
 use super::ports::admission::AlwaysAdmitted;
@@ -26,7 +26,6 @@ use super::ports::observer::Reset;
 use super::restore::Restorer;
 use super::schema::{Checkpoint, DeliveryIntent};
 use super::state::ReplicaState;
-use super::state::worker::Worker;
 use super::wiring::Wiring;
 use super::{Replica, diagnosis};
 use crate::app::App;
@@ -76,10 +75,9 @@ impl Replica {
             recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
         }
         let (state, writers) = ReplicaState::new(journal, detector, config.skips.clone());
-        if let Some(access) = wiring.hook {
-            state.worker.get_or_init(|| Worker::new(access));
-        }
         writers.dispatcher.lock().recorded = recorded_state(&recovered, config.restart);
+        let mut features = wiring.observers;
+        features.extend(wiring.hook.map(|access| handlers::attach(&state, access)));
         let context = Context {
             config,
             options: wiring.options,
@@ -101,7 +99,7 @@ impl Replica {
         let mut checks =
             Checks::new(&context, wiring.state_checker, wiring.accepted_replay, &writers.findings);
         let mut observers = Observers::new(
-            wiring.observers,
+            features,
             context.snapshots.as_ref(),
             writers.log_observer,
             writers.keyless_counter,
@@ -127,11 +125,14 @@ impl Replica {
         dispatcher.failures.resume(recovered.intent.as_ref(), max_attempts)?;
         checks.replay.resume(recovered.contradictions, recovered.mismatch);
         checks.peers.resume(recovered.dispute);
+        checks.state.warnings.resume(recovered.doubts);
         checks.pacing.agreed = recovered.pacing;
         context.admission.resume(checkpointer.revisions(), checkpointer.checkpoint().map(Checkpoint::next));
 
         let class = context.config.class.clone();
-        let monitor = Monitor { state: state.clone(), class, app, checks: writers.monitor };
+        let report = dispatcher.report.clone();
+        let volume = context.snapshots.as_ref().and_then(|access| access.volume.clone());
+        let monitor = Monitor { state: state.clone(), class, app, checks: writers.monitor, report, volume };
         let skips = SkipWatch(context.config.skips.clone());
         let apply_loop = ApplyLoop {
             context,

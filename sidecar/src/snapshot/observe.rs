@@ -93,6 +93,7 @@ impl Snapshots {
                 self.adopt_rejection(manifest.clone(), why.clone())
             }
             Content::Call(CallNote { part: Some(part), .. })
+            | Content::HandlerCall(CallNote { part: Some(part), .. })
             | Content::KeyedCall(CallNote { part: Some(part), .. }) => {
                 self.count_bytes(part.data.len());
             }

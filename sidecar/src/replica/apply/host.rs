@@ -187,7 +187,7 @@ impl Outgoing for ReplicaHost<'_> {
     }
 
     fn forget_differences(&mut self) -> Result<(), Halt> {
-        self.pipeline.checks.state.forget_results();
+        self.pipeline.checks.state.forget_results()?;
         self.pipeline.checks.peers.forget()?;
         Ok(self.pipeline.checks.replay.forget_differences()?)
     }

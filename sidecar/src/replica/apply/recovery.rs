@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::ApplyLoop;
 use crate::app::instance::verdict::{Recovery, plan_recovery, verdict};
+use crate::replica::checks::limiter;
 use crate::replica::diagnosis;
 use crate::replica::halt::{Halt, LostEntries, POLL_INTERVAL, sleep_or_stop};
 use crate::replica::status::{Halted, LogEnd};
@@ -47,7 +48,7 @@ impl ApplyLoop {
                 true
             }
             Halt::Poisoned(trouble) | Halt::Held(trouble) => self.wait_at_command(trouble, stop).await?,
-            Halt::Contradicted(trouble) => self.wait_for_acceptance(trouble, stop).await?,
+            Halt::Contradicted(trouble) => Box::pin(self.wait_for_acceptance(trouble, stop)).await?,
             Halt::Trimmed(trouble) => {
                 let handling =
                     self.restorer.handle_trimmed(&self.context, &self.pipeline, &self.halts, trouble, stop);
@@ -105,15 +106,39 @@ impl ApplyLoop {
         Ok(self.context.is_instance_known())
     }
 
-    /// Halts until a contradiction is accepted or something else changes. Returns whether the replica can continue with the
-    /// current application instance.
-    async fn wait_for_acceptance(&self, trouble: Trouble, stop: &CancellationToken) -> Result<bool, Halt> {
+    /// Halts until a contradiction is accepted, a newer snapshot can replace the state, or something else changes. Returns
+    /// whether the replica can continue with the current application instance.
+    async fn wait_for_acceptance(
+        &mut self,
+        trouble: Trouble,
+        stop: &CancellationToken,
+    ) -> Result<bool, Halt> {
         self.halts.set_halted(Some(Halted::Local(trouble)));
-        while self.pipeline.checks.replay.contradiction().is_some()
-            && !self.has_changed()
-            && !self.context.admission.is_chosen()
-        {
-            sleep_or_stop(stop, POLL_INTERVAL).await?;
+        let refused = self.pipeline.checks.replay.first_rate_limited();
+        let may_ask = refused.is_some() && self.pipeline.checks.limiter.take_attempt();
+        let obtained = async {
+            match refused {
+                Some(refused) if may_ask => limiter::obtain_snapshot(&self.context, refused).await,
+                _ => false,
+            }
+        };
+        let changed = async {
+            while self.pipeline.checks.replay.contradiction().is_some()
+                && !self.has_changed()
+                && !self.context.admission.is_chosen()
+            {
+                sleep_or_stop(stop, POLL_INTERVAL).await?;
+            }
+            Ok::<_, Halt>(())
+        };
+        let has_snapshot = tokio::select! {
+            biased;
+            changed = changed => changed.map(|()| false)?,
+            true = obtained => true,
+        };
+        if has_snapshot {
+            self.pipeline.checks.replay.forget_mismatch()?;
+            self.pipeline.dispatcher.report.invalidate_state(diagnosis::LIMITER_LOST);
         }
         // The contradiction itself keeps the replica halted for as long as it lasts.
         self.halts.set_halted(None);

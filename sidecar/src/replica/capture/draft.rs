@@ -21,7 +21,7 @@ pub(super) struct Draft {
     pub(super) staging: Staging,
     pub(super) state: DraftState,
     pub(super) export: Box<ReplicaExport>,
-    /// An earlier check has found that the state changed without a command.
+    /// An earlier check has found that data was altered without a command.
     pub(super) had_changed: bool,
     /// A resync keeps this state, even if it has changed.
     pub(super) is_chosen: bool,
@@ -47,7 +47,7 @@ impl Draft {
             Err(_) if may_lack_route && vote.lacks_route() => None,
             Err(why) => return Err(Error::Failed(format!("cannot check the state: {why}"))),
         };
-        let has_changed = had_changed || checked.is_some_and(|checked| checked.changed_from.is_some());
+        let has_changed = had_changed || checked.is_some_and(Checked::has_altered_state);
         if has_changed && !is_chosen {
             return Err(Error::failed("the application's state changed without a command"));
         }

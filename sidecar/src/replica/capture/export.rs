@@ -16,6 +16,7 @@ use super::class_start;
 use crate::app::Delivery;
 use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::note::StreamStop;
 use crate::replica::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
 use crate::replica::core::restore::original_response;
@@ -213,14 +214,15 @@ fn stream_stop(position: Position, records: &dyn CallRecords) -> Result<Option<S
     found.and_then(Result::ok).ok_or_else(missing)
 }
 
-/// The recorded calls of a command. Their responses may lie after the snapshot, but not after the votes on it.
+/// The recorded calls of a command. Their responses may lie after the snapshot.
 fn stored_calls(entry: &Decided, records: &dyn CallRecords) -> Result<StoredCalls, Error> {
     let position = entry.position();
     let upstreams = entry.settings.class.extensions.recorded.clone();
     if upstreams.is_empty() {
         return Ok(StoredCalls::default());
     }
-    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, records.responses(position))));
+    let span = CallSpan::of_class(&entry.settings.class);
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, records.responses(position, span))));
     let missing =
         || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
     Ok(StoredCalls { upstreams, responses: found.and_then(Result::ok).flatten().ok_or_else(missing)? })

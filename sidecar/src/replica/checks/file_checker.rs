@@ -8,10 +8,11 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::check::{Hashing, Occasion};
+use super::check::{Earlier, Hashed, Hashing, Occasion};
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::{Error, blocking};
-use crate::snapshot::files::{self, FileState, Memo, Scope, memo, stamp};
+use crate::snapshot::files::outline::Outline;
+use crate::snapshot::files::{self, FileState, Files, Memo, Scope, memo, stamp};
 use crate::snapshot::kept::Frozen;
 
 #[derive(Debug)]
@@ -21,11 +22,11 @@ pub(crate) struct FileChecker {
     under_load: watch::Receiver<bool>,
     scope: Scope,
     /// The fingerprint of the files' stamps at the last check, and its result once that is known.
-    last: Option<(u64, Arc<OnceLock<FileState>>)>,
+    last: Option<(u64, Arc<OnceLock<Hashed>>)>,
     /// Locked throughout a hash, and so never on the replica's thread.
     memo: Arc<Mutex<Memo>>,
-    /// The volume has not been checked since it was restored.
-    is_restored: bool,
+    /// The outline of a volume that has not been checked since it was restored.
+    pub(super) restored: Option<Arc<Outline>>,
 }
 
 impl FileChecker {
@@ -37,7 +38,7 @@ impl FileChecker {
             scope: Scope::default(),
             last: None,
             memo: Arc::default(),
-            is_restored: false,
+            restored: None,
         }
     }
 
@@ -72,9 +73,10 @@ impl FileChecker {
     pub(super) async fn restored(&mut self, hash: String) -> Result<(), Error> {
         let root = self.root.clone();
         let scope = self.scope.clone();
-        let memo = blocking(move || Ok(Memo::of_restored(&root, &scope, hash)?)).await?;
+        let area = self.snapshots.staging()?.clone();
+        let memo = blocking(move || Ok(Memo::of_restored(&root, &scope, &area.create()?, hash)?)).await?;
+        self.restored = Some(memo.outline());
         self.memo = Arc::new(Mutex::new(memo));
-        self.is_restored = true;
         Ok(())
     }
 
@@ -83,6 +85,7 @@ impl FileChecker {
         &mut self,
         occasion: Occasion,
         frozen: Option<Frozen>,
+        earlier: Option<Earlier>,
     ) -> Result<Hashing, Error> {
         let root = self.root.clone();
         let scope = self.scope.clone();
@@ -99,25 +102,30 @@ impl FileChecker {
         // A snapshot's copy is older than the stamps, so it may lack a write that they include.
         self.last = frozen.is_none().then(|| (stamps, result.clone()));
         let hashing = match frozen {
-            Some(frozen) => self.hash_later(frozen)?,
-            None => self.read_volume(occasion).await?,
+            Some(frozen) => self.hash_later(frozen, earlier)?,
+            None => self.read_volume(occasion, earlier).await?,
         };
         Ok(Box::new(move || hashing().map(|state| result.get_or_init(|| state).clone())))
     }
 
-    async fn read_volume(&mut self, occasion: Occasion) -> Result<Hashing, Error> {
-        if std::mem::take(&mut self.is_restored)
+    async fn read_volume(&mut self, occasion: Occasion, earlier: Option<Earlier>) -> Result<Hashing, Error> {
+        if self.restored.take().is_some()
             && let Some(state) = self.recall().await
         {
-            return Ok(known(state));
+            return Ok(known(state.into()));
         }
         if let Some(frozen) = self.freeze(occasion).await {
-            return self.hash_later(frozen);
+            return self.hash_later(frozen, earlier);
         }
         let root = self.root.clone();
         let scope = self.scope.clone();
         let area = self.snapshots.staging()?.clone();
-        blocking(move || Ok(files::hash(&root, &scope, &area.create()?)?)).await.map(known)
+        let hashed = blocking(move || {
+            let staging = &area.create()?;
+            let state = files::hash(&root, &scope, staging)?;
+            Ok(classify(state, earlier, Files { root: &root, staging, is_live: true }, &scope))
+        });
+        hashed.await.map(known)
     }
 
     async fn recall(&self) -> Option<FileState> {
@@ -142,13 +150,14 @@ impl FileChecker {
             .ok()?
     }
 
-    fn hash_later(&self, frozen: Frozen) -> Result<Hashing, Error> {
+    fn hash_later(&self, frozen: Frozen, earlier: Option<Earlier>) -> Result<Hashing, Error> {
         let scope = self.scope.clone();
         let memo = self.memo.clone();
         let staging = self.snapshots.staging()?.create()?;
         Ok(Box::new(move || {
             let hashed = memo.lock().hash_copy(frozen.root(), &frozen.fingerprints(), &scope, &staging);
-            hashed.map_err(|error| {
+            let files = Files { root: frozen.root(), staging: &staging, is_live: false };
+            hashed.map(|state| classify(state, earlier, files, &scope)).map_err(|error| {
                 // The fault may be the copy's.
                 frozen.discard();
                 error.to_string()
@@ -157,6 +166,19 @@ impl FileChecker {
     }
 }
 
-fn known(state: FileState) -> Hashing {
+/// Reads the `files` again if their `state` has changed without a command, to tell an addition from altered data.
+fn classify(state: FileState, earlier: Option<Earlier>, files: Files<'_>, scope: &Scope) -> Hashed {
+    let changed_from =
+        earlier.filter(|earlier| earlier.last != state.hash && earlier.first.hash != state.hash);
+    let only_adds = changed_from.is_some_and(|earlier| {
+        let compared = files.only_add_to(&earlier.first, scope);
+        compared
+            .inspect_err(|error| tracing::info!(%error, "cannot tell how the volume has changed"))
+            .unwrap_or(false)
+    });
+    Hashed { state, only_adds }
+}
+
+fn known(state: Hashed) -> Hashing {
     Box::new(move || Ok(state))
 }

@@ -20,11 +20,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::check::{Checked, Transition};
 use crate::protocol::note::{Comparison, Content, HandoverNote, Note};
-use crate::protocol::vote::Vote;
+use crate::protocol::vote::{CheckContext, Standing, Vote};
 use crate::replica::core::applied::Applied;
 use crate::replica::diagnosis;
-use crate::replica::dispute::timeline::Timeline;
+use crate::replica::dispute::timeline::{Span, Timeline};
+use crate::replica::dispute::witnesses::{Confirmation, Witnesses};
 use crate::replica::dispute::{Aspect, Dispute, MAX_PEERS, Peers, Point};
 use crate::replica::history::SharedHistory;
 use crate::replica::journal::{Error, FindingStore};
@@ -58,8 +60,12 @@ pub(crate) struct PeerCheck {
 struct Instance {
     timeline: Timeline,
     peers: Peers,
+    witnesses: Witnesses,
+    /// What the instance's own checks have found, and the schemas at the last one.
+    standing: Standing,
+    schema: u32,
     /// The votes with a state that this agent may yet hash, by the start of their span and by agent.
-    state_votes: BTreeMap<(Position, String), StateVote>,
+    state_votes: BTreeMap<(Position, String), PeerVote>,
     /// The digest with which the sidecar restarted. It cannot compare votes on earlier positions.
     resumed_digest: Option<u32>,
     /// The dispute in the journal, and since when this process has known of one.
@@ -67,14 +73,15 @@ struct Instance {
     disputed_since: Option<Instant>,
     must_ask: bool,
     must_reply: bool,
-    /// When this agent last asked because of its dispute, and how long it pauses from then.
+    /// When this agent last asked because of a dispute or a warning, and how long it pauses from then.
     backoff: Option<(Instant, Duration)>,
     had_support: bool,
 }
 
 #[derive(Clone, Debug)]
-struct StateVote {
+struct PeerVote {
     vote: Vote,
+    standing: Option<Standing>,
     /// Otherwise a difference only leads to a request for new votes.
     can_dispute: bool,
 }
@@ -84,6 +91,9 @@ impl Instance {
         Self {
             timeline: Timeline::default(),
             peers: Peers::new(None),
+            witnesses: Witnesses::default(),
+            standing: Standing::Sound,
+            schema: 0,
             state_votes: BTreeMap::new(),
             resumed_digest: None,
             dispute: None,
@@ -95,7 +105,8 @@ impl Instance {
         }
     }
 
-    fn compare(&mut self, agent: &str, position: Position, vote: &Vote, can_dispute: bool) {
+    fn compare(&mut self, agent: &str, position: Position, cast: &PeerVote) {
+        let vote = &cast.vote;
         let Some(digest) = vote.digest_prefix() else { return };
         let Some(span) = self.timeline.span_of(position) else {
             self.must_ask |= self.resumed_digest.take_if(|resumed| *resumed != digest).is_some();
@@ -108,14 +119,19 @@ impl Instance {
             None => (Aspect::Digest, None),
         };
         let point = Point { position: span.start, aspect };
+        if difference.is_some() {
+            self.witnesses.differ(agent);
+        } else if aspect == Aspect::State {
+            self.witnesses.agree(agent, span.start, cast.standing);
+        }
         match difference {
             None => self.peers.agree(agent, point),
-            Some(value) if can_dispute => self.peers.differ(agent, point, value),
+            Some(value) if cast.can_dispute => self.peers.differ(agent, point, value),
             Some(_) => self.must_ask = true,
         }
     }
 
-    fn keep_state_vote(&mut self, agent: &str, position: Position, vote: StateVote) {
+    fn keep_state_vote(&mut self, agent: &str, position: Position, vote: PeerVote) {
         let Some(span) = self.timeline.span_of(position) else { return };
         self.state_votes.insert((span.start, agent.to_owned()), vote);
         self.state_votes.retain(|(start, _), _| self.timeline.may_get_state(*start));
@@ -128,10 +144,11 @@ impl Instance {
     fn take_request(&mut self) -> bool {
         let has_support = self.peers.has_support();
         let has_new_support = !std::mem::replace(&mut self.had_support, has_support) && has_support;
-        if self.dispute.is_none() || has_new_support {
+        let needs_votes = self.dispute.is_some() || self.standing.has_warning();
+        if !needs_votes || has_new_support {
             self.backoff = None;
         }
-        if self.dispute.is_some() && self.backoff.is_none_or(|(since, pause)| since.elapsed() >= pause) {
+        if needs_votes && self.backoff.is_none_or(|(since, pause)| since.elapsed() >= pause) {
             let pause = self.backoff.map_or(MIN_ASK_INTERVAL, |(_, pause)| MAX_ASK_INTERVAL.min(pause * 2));
             self.backoff = Some((Instant::now(), pause));
             self.must_ask = true;
@@ -177,17 +194,22 @@ impl Observer for PeerCheck {
         instance.timeline.advance(entry.position(), applied.chain.prefix(), may_change_state);
 
         let Some((agent, position, vote)) = vote_in(applied) else { return Ok(()) };
-        let content = applied.note.as_ref().map(|note| &note.content);
-        let asks = matches!(content, Some(Content::Comparison(Comparison { asks: true, .. })));
+        let (asks, check) = match applied.note.as_ref().map(|note| &note.content) {
+            Some(Content::Comparison(Comparison { asks, check, .. })) => (*asks, *check),
+            _ => (false, None),
+        };
         if agent != self.agent {
             instance.must_reply |= asks;
+            instance.witnesses.heard(agent);
             let can_dispute = is_live || self.counts_replayed_votes;
-            instance.compare(agent, position, &vote, can_dispute);
-            if vote.has_state() {
-                instance.keep_state_vote(agent, position, StateVote { vote, can_dispute });
+            let cast = PeerVote { vote, standing: check.map(|check| check.standing), can_dispute };
+            instance.compare(agent, position, &cast);
+            if cast.vote.has_state() {
+                instance.keep_state_vote(agent, position, cast);
             }
         } else if asks && is_live {
             instance.peers.asked();
+            instance.witnesses.asked();
         }
         self.save()
     }
@@ -249,25 +271,68 @@ impl PeerCheck {
         self.instance.timeline.begin_check();
     }
 
-    /// Takes the result of a state check, and tells the other agents if it is new.
-    pub(crate) fn state_checked(&mut self, found: &StateHash, has_changed: bool) -> Result<(), Error> {
+    /// Takes what the instance's own checks have found. The other agents learn when a warning ends.
+    pub(super) fn set_standing(&mut self, standing: Standing) {
         let instance = &mut self.instance;
+        let before = std::mem::replace(&mut instance.standing, standing);
+        if !standing.has_warning() {
+            instance.witnesses.rest();
+            instance.must_reply |= before.has_warning();
+        }
+    }
+
+    /// Takes the result of a state check, and tells the other agents if it is new.
+    pub(super) fn state_checked(&mut self, found: &StateHash, checked: &Checked) -> Result<(), Error> {
+        let instance = &mut self.instance;
+        instance.schema = checked.outline.schema_sum();
         let Some(span) = instance.timeline.span_of(found.position) else { return Ok(()) };
         if !instance.timeline.set_state(span, &found.path, &found.hash) {
             return Ok(());
         }
+        let has_changed = matches!(checked.transition, Transition::Changed { .. });
         if has_changed {
-            // The requests for votes announce it. They back off, so a state with a timestamp cannot fill the log.
             instance.peers.state_changed(&self.agent, span.start);
-        } else {
-            self.history.announce(found.position, instance.timeline.vote(span), false);
+            instance.witnesses.state_changed(span.start);
+        } else if checked.transition == Transition::Returned && instance.standing != Standing::Changed {
+            instance.peers.change_ended(&self.agent);
         }
-        for ((start, agent), StateVote { vote, can_dispute }) in instance.state_votes.clone() {
+        for ((start, agent), cast) in instance.state_votes.clone() {
             if start == span.start {
-                instance.compare(&agent, start, &vote, can_dispute);
+                instance.compare(&agent, start, &cast);
             }
         }
+        self.save()?;
+        // The requests for votes announce a change. They back off, so a state with a timestamp cannot fill the log.
+        if !has_changed {
+            self.announce(found.position, span, false);
+        }
+        Ok(())
+    }
+
+    /// Who shares this instance's state, unless it is in a dispute with another agent.
+    pub(super) fn confirmation(&self) -> Option<Confirmation> {
+        if self.instance.peers.differs_from_others(&self.agent) {
+            return None;
+        }
+        self.instance.witnesses.confirmation()
+    }
+
+    /// Ends the instance's dispute with its own earlier state.
+    pub(super) fn accept_change(&mut self) -> Result<(), Error> {
+        self.instance.peers.change_ended(&self.agent);
         self.save()
+    }
+
+    fn announce(&self, position: Position, span: Span, asks: bool) {
+        let instance = &self.instance;
+        let vote = instance.timeline.vote(span);
+        let standing = match instance.standing {
+            Standing::Sound if instance.dispute.is_some() => Standing::Disputed,
+            standing => standing,
+        };
+        let check =
+            vote.has_state().then_some(CheckContext { since: span.start, standing, schema: instance.schema });
+        self.history.announce(position, vote, check, asks);
     }
 
     /// Asks for votes, answers requests, and reports a lasting dispute. The replica has caught up, and is at `position`.
@@ -277,10 +342,10 @@ impl PeerCheck {
         let Some(span) = instance.timeline.span_of(position) else { return };
         let asks = instance.take_request();
         if std::mem::take(&mut instance.must_reply) || asks {
-            self.history.announce(position, instance.timeline.vote(span), asks);
+            self.announce(position, span, asks);
         }
-        if instance.disputed_since.is_some_and(|since| since.elapsed() >= REPORT_DELAY)
-            && let Some(dispute) = &instance.dispute
+        if self.instance.disputed_since.is_some_and(|since| since.elapsed() >= REPORT_DELAY)
+            && let Some(dispute) = &self.instance.dispute
         {
             self.findings.update(|findings| findings.warn(diagnosis::disputed(&self.agent, dispute)));
         }

@@ -10,6 +10,7 @@ use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Position};
 use decree_wire::settings::{DigestOf, REFUSALS_LEVEL};
+use http::StatusCode;
 use tokio::sync::watch;
 
 use crate::app::Outcome;
@@ -51,6 +52,8 @@ pub(crate) struct ReplayCheck {
     /// The position of that snapshot, if it has the application's files or what the application saved.
     pub(crate) saved_snapshot: Option<Position>,
     contradictions: Vec<Contradiction>,
+    /// The commands among them that had status 429.
+    rate_limited: BTreeSet<Position>,
     /// The first of a snapshot's commands to which this instance responded differently.
     restore_mismatch: Option<Position>,
     reported_mismatch: Option<ReportedMismatch>,
@@ -156,6 +159,7 @@ impl ReplayCheck {
             compacted_snapshot: None,
             saved_snapshot: None,
             contradictions: Vec::new(),
+            rate_limited: BTreeSet::new(),
             restore_mismatch: None,
             reported_mismatch: None,
             last_delivered: None,
@@ -229,12 +233,17 @@ impl ReplayCheck {
                 Finding::Failed { position, request, recorded, replayed } => {
                     let what = diagnosis::failed_in_replay(position, request.as_deref(), recorded, replayed);
                     self.push_contradiction(Contradiction { position, what });
+                    if recorded == StatusCode::TOO_MANY_REQUESTS.as_u16() {
+                        self.rate_limited.insert(position);
+                    }
                 }
                 Finding::Withdrawn(position) => {
                     self.contradictions.retain(|found| found.position != position)
                 }
             }
         }
+        self.rate_limited
+            .retain(|position| self.contradictions.iter().any(|found| found.position == *position));
         self.save_contradictions()
     }
 
@@ -301,7 +310,19 @@ impl ReplayCheck {
         let positions = self.contradictions.iter().map(|found| found.position);
         // Up to the head, so that one action also covers the digests.
         let accept = positions.chain(self.start_head).max()?;
+        if let Some(snapshot) = self.saved_snapshot
+            && self.first_rate_limited().is_some()
+        {
+            return Some(diagnosis::limiter_mismatch(&first.what, snapshot, &self.engine, accept));
+        }
         Some(diagnosis::history_mismatch(&first.what, self.restored(), &self.engine, accept))
+    }
+
+    /// The first contradiction, if a rate limiter whose counters a snapshot lacks would explain all of them.
+    pub(crate) fn first_rate_limited(&self) -> Option<Position> {
+        let is_explained = self.saved_snapshot.is_some()
+            && self.contradictions.iter().all(|found| self.rate_limited.contains(&found.position));
+        if is_explained { self.rate_limited.first().copied() } else { None }
     }
 
     /// A clause that describes how the replay up to `last` differed from the history, or could not be compared with it,
@@ -384,6 +405,7 @@ impl ReplayCheck {
 
     fn forget_history(&mut self) {
         self.contradictions = Vec::new();
+        self.rate_limited.clear();
         self.compacted_snapshot = None;
         self.saved_snapshot = None;
         self.restore_mismatch = None;

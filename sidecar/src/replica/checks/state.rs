@@ -7,28 +7,33 @@
 //! From protocol level 21, commands resume once the state is copied, and a background job hashes the copy. There is at most
 //! one such job. Its result counts only for the instance, the position and the settings at which the copy was made.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::comparison::StateHash;
 use decree_wire::file_state;
 use decree_wire::heartbeat::reason;
-use decree_wire::hook::GENERATOR_5;
+use decree_wire::hook::Capability;
 use decree_wire::position::Position;
-use decree_wire::settings::PACING_LEVEL;
+use decree_wire::settings::{INDEXES_LEVEL, PACING_LEVEL};
 use tokio::time::Instant;
 
-use super::check::{Check, Checked, Occasion};
+use super::check::{Check, Checked, Earlier, Occasion, Transition};
 use super::file_checker::FileChecker;
+use super::recorded::RecordedHash;
 use super::server_header;
 use super::state_checker::{Ignored, StateChecker};
+use super::warnings::StateWarnings;
 use crate::app::instance::InstanceId;
 use crate::protocol::note::{Content, Note};
 use crate::protocol::pacing::{Activity, Cost};
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::diagnosis;
-use crate::replica::journal::Error;
+use crate::replica::dispute::doubts::{Change, Doubts};
+use crate::replica::journal::{Error, FindingStore};
 use crate::replica::ports::observer::{Observer, Reset};
+use crate::replica::schema::ApplyResult;
 use crate::replica::status::Findings;
 use crate::replica::status::publisher::Writer;
 use crate::snapshot::files::Scope;
@@ -43,14 +48,21 @@ const CONTINUOUS_PAUSE_FACTOR: u32 = 2;
 #[derive(Debug)]
 pub(crate) struct StateChecks {
     findings: Writer<Findings>,
+    pub(crate) warnings: StateWarnings,
     checker: Option<StateChecker>,
     last_check: Option<Instant>,
     /// The cost of that check.
     cost: Cost,
     /// The replica's position at the previous poll.
     polled_at: Option<Position>,
-    /// The last result, until a delivery may have changed the state.
-    expected: Option<(InstanceId, StateHash)>,
+    /// The results so far, until a delivery may have changed the state.
+    expected: Option<Expected>,
+    /// The state that the log has recorded here, for just as long.
+    recorded: Option<RecordedHash>,
+    /// No check has been compared with that yet.
+    is_replay_unchecked: bool,
+    /// The instance has received a command from the log.
+    has_commands: bool,
     /// The path of the last successful check.
     served_path: Option<String>,
     ignored: Ignored,
@@ -64,7 +76,16 @@ pub(crate) struct StateChecks {
 }
 
 #[derive(Debug)]
+struct Expected {
+    instance: InstanceId,
+    path: String,
+    earlier: Earlier,
+}
+
+#[derive(Debug)]
 struct OpenCheck {
+    occasion: Occasion,
+    recorded: Option<RecordedHash>,
     instance: InstanceId,
     /// Where to publish the result.
     position: Position,
@@ -91,6 +112,7 @@ pub(super) struct LateResult {
 impl Observer for StateChecks {
     fn delivering(&mut self) {
         self.expected = None;
+        self.recorded = None;
         if let Some(open) = &mut self.open {
             open.is_current = false;
         }
@@ -100,9 +122,16 @@ impl Observer for StateChecks {
     }
 
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
-        self.adopt(applied.entry.settings_after());
+        self.has_commands |= matches!(applied.result, Some(ApplyResult::Applied(_)));
+        if let Some(rules) = self.adopt(applied.entry.settings_after()) {
+            self.warnings.set_not_reproduced(None)?;
+            // What has changed may be left out now.
+            if rules == NewRules::OfClass && self.compares_files() {
+                self.warnings.clear_change()?;
+            }
+        }
         if applied.entry.resets_digest() {
-            self.forget_results();
+            self.forget_results()?;
         }
         // Idle agents check one after another, and each then appends a note. The operator compares only equal positions.
         if matches!(applied.note, Some(Note { content: Content::Comparison(_) | Content::Pacing(_), .. })) {
@@ -128,26 +157,50 @@ impl Observer for StateChecks {
     fn reset(&mut self, reset: Reset<'_>) {
         self.open = None;
         self.late = None;
-        match reset.current() {
-            Some(current) => self.adopt(&current.settings),
-            None => self.withdraw(),
+        self.recorded = None;
+        self.has_commands = false;
+        if let Some(current) = reset.current() {
+            self.adopt(&current.settings);
+        } else {
+            self.withdraw();
+            self.warnings.resume(Doubts::default());
         }
     }
 }
 
+/// Why hashes are computed differently from now on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NewRules {
+    OfClass,
+    OfLevel,
+}
+
 fn has_process_check(settings: &ActiveSettings) -> bool {
-    settings.class.extensions.deterministic.as_ref().is_some_and(|hook| hook.generator >= GENERATOR_5)
+    settings
+        .class
+        .extensions
+        .deterministic
+        .as_ref()
+        .is_some_and(|hook| Capability::Handlers.is_in(hook.generator))
 }
 
 impl StateChecks {
-    pub(crate) fn new(checker: Option<StateChecker>, findings: Writer<Findings>) -> Self {
+    pub(crate) fn new(
+        checker: Option<StateChecker>,
+        store: Arc<dyn FindingStore>,
+        findings: Writer<Findings>,
+    ) -> Self {
         Self {
+            warnings: StateWarnings::new(store, findings.clone()),
             findings,
             checker,
             last_check: None,
             cost: Cost::default(),
             polled_at: None,
             expected: None,
+            recorded: None,
+            is_replay_unchecked: false,
+            has_commands: false,
             served_path: None,
             ignored: Ignored::default(),
             excluded: Vec::new(),
@@ -158,26 +211,33 @@ impl StateChecks {
     }
 
     /// Follows the log's settings, so that all agents and snapshots hash the state at one position alike.
-    fn adopt(&mut self, settings: &ActiveSettings) {
+    fn adopt(&mut self, settings: &ActiveSettings) -> Option<NewRules> {
         let field_order = settings.class.extensions.ignore_field_order;
         let pointers = &settings.class.extensions.state_ignore;
         let excluded = &settings.class.extensions.snapshot_exclude;
-        self.level = settings.log.level();
-        if (self.ignored.field_order, &self.ignored.pointers, &self.excluded)
+        let level = settings.log.level();
+        let earlier_level = std::mem::replace(&mut self.level, level);
+        let rules = if (self.ignored.field_order, &self.ignored.pointers, &self.excluded)
             != (field_order, pointers, excluded)
         {
-            self.ignored = Ignored { field_order, pointers: pointers.clone() };
-            self.excluded.clone_from(excluded);
-            self.expected = None;
-            self.open = None;
-            if let Some(files) = self.files() {
-                files.set_scope(Scope::new(pointers, excluded));
-            }
-            // What has changed may be left out now.
-            if self.compares_files() {
-                self.withdraw();
-            }
+            NewRules::OfClass
+        } else if (earlier_level < INDEXES_LEVEL) != (level < INDEXES_LEVEL) && self.files().is_some() {
+            NewRules::OfLevel
+        } else {
+            return None;
+        };
+        self.ignored = Ignored { field_order, pointers: pointers.clone() };
+        self.excluded.clone_from(excluded);
+        self.expected = None;
+        self.recorded = None;
+        self.open = None;
+        if let Some(files) = self.files() {
+            files.set_scope(Scope::new(pointers, excluded, level));
         }
+        if self.compares_files() {
+            self.withdraw();
+        }
+        Some(rules)
     }
 
     /// Publishes the last result at `position`, unless a command lies between.
@@ -245,7 +305,18 @@ impl StateChecks {
 
     /// Makes the next check of `instance` report any change since it had this state.
     pub(crate) fn expect(&mut self, instance: InstanceId, state: StateHash) {
-        self.expected = Some((instance, state));
+        let outline = self.files().and_then(|files| files.restored.clone()).unwrap_or_default();
+        self.expected =
+            Some(Expected { instance, path: state.path, earlier: Earlier::new(state.hash, outline) });
+    }
+
+    /// Compares the checks before the next command with `recorded`. Returns `false` instead if nothing was replayed, or
+    /// if the application has changed its state at start-up.
+    pub(crate) fn compare_with(&mut self, recorded: RecordedHash) -> bool {
+        let is_comparable = self.has_commands && self.warnings.doubts().change.is_none();
+        self.recorded = is_comparable.then_some(recorded);
+        self.is_replay_unchecked = is_comparable;
+        is_comparable
     }
 
     /// The path to request, or `None` without `app.stateCheck`.
@@ -258,15 +329,16 @@ impl StateChecks {
     }
 
     /// Returns whether no entry has arrived since the previous poll, and the last check is an interval old.
-    pub(crate) fn poll(&mut self, position: Option<Position>) -> bool {
+    pub(crate) fn poll(&mut self, position: Option<Position>) -> Result<bool, Error> {
         let is_idle = std::mem::replace(&mut self.polled_at, position) == position;
         let Some(interval) = self.interval_ms().map(Duration::from_millis) else {
             self.findings.lock().clear_warning(reason::STATE_CHECK_FAILED);
             self.withdraw();
-            return false;
+            self.warnings.clear()?;
+            return Ok(false);
         };
         self.findings.update(|findings| findings.clear_warning(reason::PRE_FORK_SERVER));
-        is_idle && self.last_check.is_none_or(|time| time.elapsed() >= interval.max(self.idle_pause()))
+        Ok(is_idle && self.last_check.is_none_or(|time| time.elapsed() >= interval.max(self.idle_pause())))
     }
 
     /// The least time from the last check to an idle one. Idle agents are at the same position, so they need not agree.
@@ -291,19 +363,22 @@ impl StateChecks {
     ) -> Option<Check> {
         let checker = self.checker.as_mut()?;
         let path = checker.path()?;
+        let expected =
+            self.expected.as_ref().filter(|expected| expected.instance == instance && expected.path == path);
+        let earlier = expected.map(|expected| expected.earlier.clone());
         let started = Instant::now();
         let hashing = match &mut checker.files {
             Some(files) if path == file_state::VOLUME => {
-                files.read(occasion, frozen).await.map_err(|error| error.to_string())
+                files.read(occasion, frozen, earlier.clone()).await.map_err(|error| error.to_string())
             }
             _ => checker.request(&path, &self.ignored, area).await,
         };
         self.cost = Cost { pause: started.elapsed(), work: Duration::ZERO };
-        self.postpone();
-        let before = self.expected.as_ref().filter(|(same, before)| *same == instance && before.path == path);
-        let expected = before.map(|(_, before)| before.hash.clone());
-        self.open = Some(OpenCheck { instance, position, is_current: true });
-        Some(Check { position, had_route: self.served_path.as_ref() == Some(&path), path, hashing, expected })
+        // The other agents hear nothing of a replay's check, so it does not replace the first idle one.
+        self.last_check = (occasion != Occasion::Replay).then(Instant::now);
+        let recorded = self.recorded.clone();
+        self.open = Some(OpenCheck { occasion, recorded, instance, position, is_current: true });
+        Some(Check { position, had_route: self.served_path.as_ref() == Some(&path), path, hashing, earlier })
     }
 
     /// How long commands waited for [`Self::read`].
@@ -339,9 +414,15 @@ impl StateChecks {
         })
     }
 
-    /// Publishes the result of the last [`Self::read`], whose hash took `work`. Returns the state, if it counts.
-    pub(super) fn report<'a>(&mut self, checked: &'a Checked, work: Duration) -> Option<&'a StateHash> {
-        let OpenCheck { instance, position, is_current } = self.open.take()?;
+    /// Publishes the result of the last [`Self::read`], whose hash took `work`. Returns the state, if it is a vote.
+    pub(super) fn report<'a>(
+        &mut self,
+        checked: &'a Checked,
+        work: Duration,
+    ) -> Result<Option<&'a StateHash>, Error> {
+        let Some(OpenCheck { occasion, recorded, instance, position, is_current }) = self.open.take() else {
+            return Ok(None);
+        };
         self.cost.work = work;
         tracing::debug!(%position, pause = ?self.cost.pause, ?work, "checked the state");
         let found = match &checked.found {
@@ -352,33 +433,66 @@ impl StateChecks {
                     self.cost = Cost::default();
                 }
                 self.findings.update(|findings| findings.warn(diagnosis::state_check_failed(why)));
-                return None;
+                return Ok(None);
             }
         };
         self.served_path = Some(found.path.clone());
+        if let Some(recorded) = recorded {
+            self.judge_replay(&recorded, found, checked.outline.schema_sum())?;
+        }
+        if occasion == Occasion::Replay {
+            return Ok(None);
+        }
+        self.judge_change(&checked.transition, found)?;
         self.findings.update(|findings| {
             findings.clear_warning(reason::STATE_CHECK_FAILED);
             findings.set_uncompared(checked.uncompared.clone());
-            match &checked.changed_from {
-                Some(before) if found.path == file_state::VOLUME => {
-                    findings.warn(diagnosis::files_changed(before, found))
-                }
-                Some(_) => findings.warn(diagnosis::state_changed(&found.path, found.position)),
-                None => {}
-            }
             // Under load, only the check's own position is the same for all agents.
             let position = if is_current { position } else { found.position };
             findings.state_hash = Some(StateHash { position, ..found.clone() });
         });
-        self.expected = is_current.then(|| (instance, found.clone()));
-        Some(found)
+        if is_current && checked.transition == Transition::First {
+            let earlier = Earlier::new(found.hash.clone(), checked.outline.clone());
+            self.expected = Some(Expected { instance, path: found.path.clone(), earlier });
+        } else if let Some(expected) = &mut self.expected {
+            expected.earlier.last.clone_from(&found.hash);
+        }
+        Ok(Some(found))
+    }
+
+    /// A later check can still match, if the application writes its files with a delay.
+    fn judge_replay(&mut self, recorded: &RecordedHash, found: &StateHash, schema: u32) -> Result<(), Error> {
+        let is_first = std::mem::take(&mut self.is_replay_unchecked);
+        match recorded.matches(found, schema) {
+            Some(true) => self.warnings.set_not_reproduced(None),
+            Some(false) if is_first => self.warnings.set_not_reproduced(Some(recorded.position)),
+            Some(false) | None => Ok(()),
+        }
+    }
+
+    fn judge_change(&mut self, transition: &Transition, found: &StateHash) -> Result<(), Error> {
+        match transition {
+            Transition::First => self.warnings.first_check(),
+            Transition::Unchanged => {}
+            Transition::Returned => self.warnings.returned()?,
+            Transition::Changed { first, only_adds } => {
+                let trouble = match found.path == file_state::VOLUME {
+                    true => diagnosis::files_changed(first, found, *only_adds),
+                    false => diagnosis::state_changed(&found.path, found.position),
+                };
+                self.warnings.changed(Change { message: trouble.message, only_adds: *only_adds })?;
+            }
+        }
+        Ok(())
     }
 
     /// Makes the next check the first, so that it is compared with no earlier one.
-    pub(crate) fn forget_results(&mut self) {
+    pub(crate) fn forget_results(&mut self) -> Result<(), Error> {
         self.withdraw();
         self.expected = None;
+        self.recorded = None;
         self.open = None;
+        self.warnings.clear()
     }
 
     /// Withdraws the state of an earlier instance, digest generation or configuration.
@@ -386,7 +500,6 @@ impl StateChecks {
         self.findings.update(|findings| {
             findings.state_hash = None;
             findings.uncompared = Vec::new();
-            findings.clear_warning(reason::STATE_CHANGED);
         });
     }
 }

@@ -73,7 +73,7 @@ impl StateChecker {
         timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
         Ok(Box::new(move || {
             let hasher = spool.finish().map_err(|error| format!("cannot read the spooled state: {error}"))?;
-            Ok(FileState { hash: hasher.finish()?, uncompared: Vec::new() })
+            Ok(FileState { hash: hasher.finish()?, ..FileState::default() }.into())
         }))
     }
 }

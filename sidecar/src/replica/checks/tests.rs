@@ -1,4 +1,4 @@
-//! Tests of state hashes that arrive after later entries.
+//! Tests of state hashes that arrive after later entries, and of what raises and clears their warnings.
 
 use std::io::Write;
 use std::sync::{Arc, mpsc};
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::app::http::state::StateHeaders;
 use crate::protocol::note::{Comparison, Content, Note};
-use crate::protocol::vote::Vote;
+use crate::protocol::vote::{CheckContext, Standing, Vote};
 use crate::replica::config::Config;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::Decider;
@@ -77,7 +77,7 @@ struct Agent {
     history: Arc<SharedHistory>,
     findings: Writer<Findings>,
     is_live: bool,
-    _state: TempDir,
+    directory: TempDir,
 }
 
 /// A check whose hash waits until `gate` is dropped.
@@ -125,7 +125,13 @@ impl Agent {
                 journal.clone(),
                 findings.clone(),
             ),
-            state: StateChecks::new(Some(StateChecker::new(Arc::new(app.clone()), check)), findings.clone()),
+            state: StateChecks::new(
+                Some(StateChecker::new(Arc::new(app.clone()), check)),
+                journal.clone(),
+                findings.clone(),
+            ),
+            limiter: LimiterCheck::new(None, findings.clone()),
+            recorded: None,
             pacing: PacingTracker::new(history.clone(), journal),
         };
         let decider = decider(Dedup::default(), Position(0));
@@ -137,7 +143,7 @@ impl Agent {
             history,
             findings,
             is_live: true,
-            _state: state,
+            directory: state,
         };
         agent.ignore(&[]);
         agent.apply_commands(1);
@@ -156,6 +162,7 @@ impl Agent {
             Applied { entry, result, note, chain, response: None, is_redelivery: false, is_overtaken: false };
         self.checks.peers.applied(&applied, self.is_live).unwrap();
         self.checks.state.applied(&applied, self.is_live).unwrap();
+        self.checks.limiter.applied(&applied, self.is_live).unwrap();
         applied
     }
 
@@ -175,15 +182,38 @@ impl Agent {
         self.apply(Some(Body::Control(Control::Settings(settings))), None, None);
     }
 
+    fn reset_digests(&mut self) {
+        let mut settings = self.apply(None, None, None).entry.settings.log.clone();
+        settings.classes.entry("a".into()).or_default().digest_generation += 1;
+        self.apply(Some(Body::Control(Control::Settings(settings))), None, None);
+    }
+
     fn read_vote(&mut self, agent: &str, position: Position, state: u64) {
-        let content = Content::Comparison(Comparison { position, vote: vote_for(state).0, asks: false });
+        self.read_vote_with(agent, position, state, None);
+    }
+
+    /// Reads the votes of both peers on the current position.
+    fn read_peers(&mut self, state: u64, standings: [Option<Standing>; 2]) {
+        for (agent, standing) in ["a-1", "a-2"].into_iter().zip(standings) {
+            self.read_vote_with(agent, self.position, state, standing);
+        }
+        self.checks.poll(self.position).unwrap();
+    }
+
+    fn read_vote_with(&mut self, agent: &str, position: Position, state: u64, standing: Option<Standing>) {
+        let check = standing.map(|standing| CheckContext { since: position, standing, schema: 0 });
+        let content =
+            Content::Comparison(Comparison { position, vote: vote_for(state).0, asks: false, check });
         self.apply(None, None, Some(Note { agent: agent.into(), class: "a".into(), content }));
     }
 
     async fn begin_check(&mut self) -> HeldCheck {
+        self.begin_check_for(Occasion::Interval).await
+    }
+
+    async fn begin_check_for(&mut self, occasion: Occasion) -> HeldCheck {
         let position = self.position;
-        let reading =
-            self.checks.state.read(InstanceId::unidentified(), position, Occasion::Interval, None, None);
+        let reading = self.checks.state.read(InstanceId::unidentified(), position, occasion, None, None);
         let mut check = reading.await.unwrap();
         self.checks.peers.begin_check();
         let (gate, opened) = mpsc::channel();
@@ -207,6 +237,29 @@ impl Agent {
     async fn check(&mut self) {
         let held = self.begin_check().await;
         assert!(self.finish(held).await);
+    }
+
+    async fn check_states(&mut self, states: &[u64]) {
+        for state in states {
+            *self.app.0.lock() = *state;
+            self.check().await;
+        }
+    }
+
+    async fn compare_replay(&mut self, state: u64, schema: u32) {
+        if self.checks.state.compare_with(RecordedHash {
+            position: self.position,
+            vote: vote_for(state),
+            schema,
+        }) {
+            let held = self.begin_check_for(Occasion::Replay).await;
+            self.finish(held).await;
+        }
+        self.checks.poll(self.position).unwrap();
+    }
+
+    fn is_not_deterministic(&self) -> bool {
+        self.findings.lock().has_warning(reason::NOT_DETERMINISTIC)
     }
 
     fn published(&self) -> Option<Position> {
@@ -234,7 +287,9 @@ async fn a_hash_that_is_20000_commands_late_is_compared_at_its_own_position() {
         assert!(agent.finish(held).await);
         assert_eq!(agent.published(), Some(position));
         let announced = agent.history.comparison.lock().clone();
-        assert_eq!(announced, Some(Comparison { position, vote: vote_for(1).0, asks: false }));
+        let standing = if is_outvoted { Standing::Disputed } else { Standing::Sound };
+        let check = Some(CheckContext { since: position, standing, schema: 0 });
+        assert_eq!(announced, Some(Comparison { position, vote: vote_for(1).0, asks: false, check }));
         assert_eq!(agent.findings.lock().is_disputed, is_outvoted);
 
         agent.apply_commands(LATE_COMMANDS);
@@ -302,5 +357,111 @@ async fn a_rebuilt_agent_asks_for_new_votes_if_its_state_differs_from_a_replayed
         agent.checks.peers.poll(agent.position, true);
         assert_eq!(agent.history.comparison.lock().as_ref().unwrap().asks, asks);
         assert!(!agent.findings.lock().is_disputed);
+    }
+}
+
+#[tokio::test]
+async fn a_change_and_its_dispute_end_if_the_earlier_hash_returns_before_the_next_command() {
+    let mut agent = Agent::new();
+    agent.check_states(&[1, 7, 8]).await;
+    assert!(agent.has_changed() && agent.findings.lock().is_disputed);
+    agent.check_states(&[1]).await;
+    assert!(!agent.has_changed() && !agent.findings.lock().is_disputed);
+
+    agent.check_states(&[0]).await;
+    agent.apply_commands(1);
+    agent.check_states(&[1, 7, 1]).await;
+    assert!(agent.has_changed() && agent.findings.lock().is_disputed);
+}
+
+#[tokio::test]
+async fn altered_data_is_accepted_only_if_a_majority_without_a_warning_has_it() {
+    let [sound, changed] = [Standing::Sound, Standing::Changed].map(Some);
+    for (state, standings, clears) in [
+        (0, [sound, sound], true),
+        (0, [sound, changed], false),
+        (0, [changed, changed], false),
+        (0, [None, None], false),
+        (1, [sound, sound], false),
+    ] {
+        let mut agent = Agent::new();
+        agent.check().await;
+        agent.read_peers(1, [sound; 2]);
+        agent.check_states(&[0]).await;
+        agent.read_peers(state, standings);
+        assert_eq!(agent.has_changed(), !clears, "{standings:?}");
+        assert_eq!(agent.findings.lock().has_altered_state, !clears, "{standings:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_change_outlasts_the_sidecar() {
+    let mut agent = Agent::new();
+    agent.check_states(&[1, 0]).await;
+    drop(agent.checks);
+    let (_, recovered) = Journal::open(agent.directory.path(), "boot", "a-0").unwrap();
+    let mut restarted = Agent::new();
+    restarted.checks.state.warnings.resume(recovered.doubts);
+    restarted.check_states(&[0, 7, 0]).await;
+    assert!(restarted.has_changed() && restarted.findings.lock().has_altered_state);
+}
+
+#[tokio::test]
+async fn a_replay_with_another_state_is_only_reported_until_a_sound_majority_has_it() {
+    let mut agent = Agent::new();
+    agent.read_peers(7, [Some(Standing::Sound); 2]);
+    agent.compare_replay(7, 0).await;
+    assert!(agent.is_not_deterministic());
+    let findings = agent.findings.lock().clone();
+    assert!(!findings.is_disputed && !findings.has_altered_state && findings.suspicion.is_none());
+
+    agent.apply_commands(1);
+    agent.check().await;
+    agent.read_peers(2, [Some(Standing::NotReproduced); 2]);
+    assert!(agent.is_not_deterministic());
+    agent.read_peers(2, [Some(Standing::Sound); 2]);
+    assert!(!agent.is_not_deterministic());
+}
+
+#[tokio::test]
+async fn a_late_write_new_rules_or_a_reset_end_the_report_of_a_replay() {
+    for remedy in ["write", "rules", "reset"] {
+        let mut agent = Agent::new();
+        agent.compare_replay(7, 0).await;
+        assert!(agent.is_not_deterministic());
+        match remedy {
+            "write" => agent.check_states(&[7]).await,
+            "rules" => agent.ignore(&["/time".into()]),
+            _ => agent.reset_digests(),
+        }
+        agent.check().await;
+        agent.checks.poll(agent.position).unwrap();
+        assert!(!agent.is_not_deterministic() && !agent.has_changed(), "{remedy}");
+    }
+}
+
+#[tokio::test]
+async fn a_replay_is_not_compared_after_a_change_at_start_up_or_with_other_schemas() {
+    for (at_start, schema) in [([1, 5], 0), ([1, 1], 9)] {
+        let mut agent = Agent::new();
+        agent.check_states(&at_start).await;
+        agent.apply_commands(1);
+        agent.compare_replay(7, schema).await;
+        assert!(!agent.is_not_deterministic(), "{at_start:?}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_was_requested_for_a_limiter_is_not_replaced_again_and_a_reset_ends_the_warning() {
+    for (restored, may_ask) in [(1, true), (9, false)] {
+        let mut agent = Agent::new();
+        agent.checks.limiter.replaceable = Some(Position(restored));
+        let content = Content::LimiterLost { refused: Position(4), snapshot: Position(9) };
+        agent.apply(None, None, Some(Note { agent: "gone".into(), class: "a".into(), content }));
+        assert_eq!(agent.checks.limiter.take_attempt(), may_ask);
+        assert!(!agent.checks.limiter.take_attempt());
+        assert!(agent.findings.lock().has_warning(reason::LIMITER_NOT_RESTORED));
+        agent.reset_digests();
+        assert!(!agent.findings.lock().has_warning(reason::LIMITER_NOT_RESTORED));
     }
 }

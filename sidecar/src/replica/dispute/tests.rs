@@ -111,3 +111,10 @@ fn the_stored_form_is_pinned() {
     let StoredDispute::V1(dispute) = serde_json::from_str(stored).unwrap();
     assert_eq!(Some(dispute), differing(&[("b", 8)]).dispute());
 }
+
+#[test]
+fn the_stored_form_of_doubts_is_pinned() {
+    let stored = r#"{"V1":{"change":{"message":"m","onlyAdds":true},"notReproduced":5}}"#;
+    let parsed: doubts::StoredDoubts = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&parsed).unwrap(), stored);
+}

@@ -11,9 +11,9 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DISPUTE, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, PACING,
-    REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS,
-    SURVIVOR, TOTALS, format, put,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DISPUTE, DOUBTS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH,
+    PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS,
+    SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::protocol::pacing::Pacing;
@@ -21,6 +21,7 @@ use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
+use crate::replica::dispute::doubts::{Doubts, StoredDoubts};
 use crate::replica::dispute::{Dispute, StoredDispute};
 use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
@@ -41,6 +42,7 @@ pub(crate) struct Recovered {
     pub(crate) mismatch: Option<DigestMismatch>,
     pub(crate) contradictions: Vec<Contradiction>,
     pub(crate) dispute: Option<Dispute>,
+    pub(crate) doubts: Doubts,
     pub(crate) pacing: Pacing,
     /// A journal from another boot was discarded when this one was created.
     pub(crate) rebooted: bool,
@@ -137,6 +139,7 @@ impl Journal {
             mismatch: journal.row(MISMATCH)?,
             contradictions: journal.row(CONTRADICTIONS)?.unwrap_or_default(),
             dispute: journal.row(DISPUTE)?.map(|StoredDispute::V1(dispute)| dispute),
+            doubts: journal.row(DOUBTS)?.map(|StoredDoubts::V1(doubts)| doubts).unwrap_or_default(),
             pacing: journal.row(PACING)?.unwrap_or_default(),
             rebooted: journal.row(REBOOTED)?.unwrap_or_default(),
             survivor: journal.row(SURVIVOR)?,
@@ -162,7 +165,7 @@ impl Journal {
         Ok(Some(intent))
     }
 
-    fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
+    pub(super) fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
         let Some(bytes) = self.store.get(key)? else { return Ok(None) };
         serde_json::from_slice(&bytes).map(Some).map_err(|_| Error::corrupt(key))
     }

@@ -6,7 +6,7 @@ use decree_wire::settings::Dedup;
 use super::store::Batch;
 use super::window::WindowRow;
 use super::{
-    ATTEMPTS, DISPUTE, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint,
+    ATTEMPTS, DISPUTE, DOUBTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint,
     put_subscriptions,
 };
 use crate::replica::core::applied::Applied;
@@ -150,6 +150,7 @@ fn put_log_state(
     }
     if entry.resets_digest() {
         batch.remove(DISPUTE);
+        batch.remove(DOUBTS);
     }
     match update.mismatch.filter(|mismatch| mismatch.position == entry.position()) {
         Some(mismatch) => put(batch, MISMATCH, &mismatch)?,

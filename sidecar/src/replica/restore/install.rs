@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_wire::document::snapshots::Source;
 use decree_wire::file_state;
-use decree_wire::hook::GENERATOR_5;
+use decree_wire::hook::Capability;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -200,7 +200,11 @@ impl Installation<'_> {
                 let hook = load_instruction(&settings.class, values.last.position, values.log_time);
                 let headers = StateHeaders { content_type: content_type.clone(), length: *length, hook };
                 let generator = settings.class.extensions.deterministic.as_ref().map(|hook| hook.generator);
-                self.post_state(headers, self.open(part)?, generator >= Some(GENERATOR_5)).await?;
+                let is_guarded = generator.is_some_and(|generator| Capability::Handlers.is_in(generator));
+                if let Some(worker) = self.context.state.worker.get() {
+                    worker.begin_state(&settings.class, values.log_time);
+                }
+                self.post_state(headers, self.open(part)?, is_guarded).await?;
             }
             AppState::Commands { segments } => {
                 release_empty_volume(self.context).await?;
@@ -230,9 +234,6 @@ impl Installation<'_> {
             true => dispatcher.wait_for_worker(self.stop).await?,
             false => dispatcher.wait_for_instance(self.stop).await?,
         };
-        if let Some(worker) = self.context.state.worker.get() {
-            worker.handlers.lock().have_ended = false;
-        }
         dispatcher.disconnect().await;
         let transfer = self.access.app.open_transfer().await.map_err(|_| Halt::StateUnknown)?;
         if !instance.is_unidentified() && self.context.state.observe() != Observation::Life(instance.clone())

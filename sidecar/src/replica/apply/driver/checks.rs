@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use decree_wire::document::snapshots::Source;
+use decree_wire::position::Position;
 
 use super::Driver;
 use crate::replica::checks::check::Occasion;
+use crate::replica::checks::recorded::{self, RecordedHash};
 use crate::replica::checks::{check_state, worker};
 use crate::replica::halt::{Halt, sleep_or_stop};
 use crate::replica::pipeline::Pipeline;
@@ -28,7 +30,7 @@ impl Driver<'_> {
             observer.tick();
         }
         let position = self.pipeline.checkpointer.position();
-        if self.pipeline.checks.state.poll(position) && self.context.state.reached() {
+        if self.pipeline.checks.state.poll(position)? && self.context.state.reached() {
             self.check_state(Occasion::Idle).await?;
         }
         self.publish_pacing();
@@ -38,8 +40,7 @@ impl Driver<'_> {
         if let Some(position) = position
             && self.context.state.reached()
         {
-            let checks = &mut self.pipeline.checks;
-            checks.peers.poll(position, checks.state.interval_ms().is_some());
+            self.pipeline.checks.poll(position)?;
         }
         Ok(())
     }
@@ -92,6 +93,46 @@ impl Driver<'_> {
         // Two revisions have a state at a handover's position, and may export it differently.
         if is_healthy && self.context.admission.origin() != Some(position) {
             let checking = check_state(self.context, dispatcher, checks, position, occasion);
+            self.stop.run_until_cancelled(checking).await;
+        }
+        Ok(checks.settle()?)
+    }
+
+    /// The state with which to compare the replay that is about to begin, if this revision has recorded one.
+    pub(super) async fn find_recorded_state(&mut self) -> Option<RecordedHash> {
+        let context = self.context;
+        let is_other_code = context.admission.is_incoming() || context.options.backtest.is_some();
+        if context.state.reached() || is_other_code || self.pipeline.checks.state.path().is_none() {
+            return None;
+        }
+        let next = context.state.status.progress().next;
+        let from = next.max(context.admission.applied_from().unwrap_or_default());
+        let head = self.pipeline.checkpointer.start_head()?;
+        self.stop
+            .run_until_cancelled(recorded::find(&*context.log, &context.config.class, from..head))
+            .await?
+    }
+
+    /// Whether the core may take the entry at `position`. Those after a recorded state wait for its check.
+    pub(super) fn can_append(&self, position: Position) -> bool {
+        let recorded = self.pipeline.checks.recorded.as_ref();
+        self.core.can_append(position) && recorded.is_none_or(|recorded| position <= recorded.position)
+    }
+
+    /// Compares the state with the recorded one, if the `next` entry waits for that.
+    pub(super) async fn check_replayed_state(&mut self, next: Position) -> Result<(), Halt> {
+        let Pipeline { dispatcher, checkpointer, checks, .. } = &mut *self.pipeline;
+        let Some(recorded) = checks.recorded.take_if(|recorded| recorded.position < next) else {
+            return Ok(());
+        };
+        let position = recorded.position;
+        // Another digest follows from a skipped command, or is reported already.
+        let digest = checkpointer.checkpoint().map(|checkpoint| checkpoint.chain.prefix());
+        // An earlier pass may have started later commands.
+        let last_received = dispatcher.attempts().received().map(|batch| *batch.end());
+        let is_at_position = dispatcher.is_at_checkpoint() && last_received <= Some(position);
+        if digest == recorded.vote.digest_prefix() && is_at_position && checks.state.compare_with(recorded) {
+            let checking = check_state(self.context, dispatcher, checks, position, Occasion::Replay);
             self.stop.run_until_cancelled(checking).await;
         }
         Ok(checks.settle()?)

@@ -42,6 +42,7 @@ impl Driver<'_> {
         }
         self.publish_pacing();
         self.check_replay().await?;
+        self.pipeline.checks.recorded = Box::pin(self.find_recorded_state()).await;
         self.apply(ahead).await?;
         let mut last_commit = Commit { at: Instant::now(), next: None };
         let mut polled = Instant::now();

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use decree_wire::identity::Peer;
 use decree_wire::rollout::REVISION_VARIABLE;
-use decree_wire::settings::{BLOCKS_LEVEL, RESYNC_LEVEL};
+use decree_wire::settings::{BLOCKS_LEVEL, INDEXES_LEVEL, RESYNC_LEVEL};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -249,4 +249,37 @@ fn an_archive_is_not_prefetched_and_replaces_what_the_claim_holds() {
     pods.release(2, TIMEOUT_MS);
     pods.finish_handover();
     assert!(!pods.members.all[NEW].output().contains("prefetch"));
+}
+
+#[test]
+#[ignore = "is slow: cargo verify --full"]
+fn new_rules_for_the_hash_contradict_neither_an_earlier_check_nor_an_earlier_snapshot() {
+    let mut pods = Pods::start(RESYNC_LEVEL, None);
+    pods.members.extend("fileChecks", json!({"a": 1000}));
+    let until_checked = |pods: &Pods, covers_store: bool| {
+        until("every pod's check", || {
+            pods.members.all.iter().all(|member| {
+                let replica = member.status()["replica"].take();
+                replica["stateCheck"]["hash"]
+                    .as_str()
+                    .is_some_and(|hash| hash.contains("chroma") == covers_store)
+            })
+        });
+    };
+    pods.overwrite("chroma.sqlite3", 1);
+    let position = pods.members.all[0].call("POST", "/v1/snapshots", "").json()["position"].as_u64();
+    until("the snapshot", || (0..3).all(|n| pods.kept(n).pop() >= position));
+    pods.write(1);
+    until_checked(&pods, true);
+    for member in &mut pods.members.all {
+        member.reconfigure_group(|group| group.fixed.as_mut().unwrap().settings.level = Some(INDEXES_LEVEL));
+    }
+    until_checked(&pods, false);
+    pods.replace_pod(1, "old");
+    pods.start_application(1);
+    pods.until_equal();
+    until_checked(&pods, false);
+    for reason in ["StateChanged", "Disputed", "NotDeterministic"] {
+        assert!(pods.members.all.iter().all(|member| !member.output().contains(reason)), "{reason}");
+    }
 }
