@@ -143,7 +143,7 @@ spec:
       sizeLimit: 1Gi
     name: decree-state
   - emptyDir:
-      sizeLimit: 1Mi
+      sizeLimit: 4Mi
     name: decree-run
   - name: decree-token
     projected:

@@ -158,5 +158,5 @@ spec:
       sizeLimit: 1Gi
     name: decree-state
   - emptyDir:
-      sizeLimit: 1Mi
+      sizeLimit: 4Mi
     name: decree-run

@@ -139,7 +139,7 @@ spec:
     secret:
       secretName: decree-archive
   - emptyDir:
-      sizeLimit: 1Mi
+      sizeLimit: 4Mi
     name: decree-run
   - name: decree-token
     projected:

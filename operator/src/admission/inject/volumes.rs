@@ -32,6 +32,8 @@ pub const LOCAL: [&str; 3] = [STATE, RUN, IDENTITY];
 
 /// The default size limit for the sidecar's state, as a quantity and in bytes.
 const STATE_LIMIT: (&str, u64) = ("1Gi", 1 << 30);
+/// Leaves room for a hook, its bytecode and its handler table.
+const RUN_LIMIT: &str = "4Mi";
 
 /// The bytes that the state volume may hold before the kubelet evicts the pod, or `None` if only the volume's
 /// capacity limits it. `user_volume` is the user's volume for the state, if any.
@@ -56,7 +58,7 @@ pub fn of_pod(engine: &str, member: bool, user_volume: Option<&str>) -> Vec<Volu
     let document = Volume { name: CONFIG.to_owned(), secret: Some(secret), ..Volume::default() };
     let state = user_volume.is_none().then(|| empty(STATE, STATE_LIMIT.0));
     let identity = member.then(|| empty(IDENTITY, "1Mi"));
-    let volumes = [Some(document), state, Some(empty(RUN, "1Mi")), member.then(token), identity];
+    let volumes = [Some(document), state, Some(empty(RUN, RUN_LIMIT)), member.then(token), identity];
     volumes.into_iter().flatten().collect()
 }
 
