@@ -110,7 +110,7 @@ spec:
                           properties:
                             detached:
                               description: |-
-                                With generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
+                                From generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
                                 at most 16, select the requests for which nothing waits. Their handlers must not change the state after they
                                 respond. Changes are recorded in the log and apply from that position.
                               items:
@@ -140,13 +140,13 @@ spec:
                               type: array
                             generator:
                               description: |-
-                                The rules that derive a command's values: 2, 4 or 5. From 4 on, values do not depend on one-time work,
+                                The rules that derive a command's values: 2, 4, 5 or 6. From 4 on, values do not depend on one-time work,
                                 short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
                                 Changes are recorded in the log and apply from that position. Default: the one that the class has in the
-                                log, or else the newest of the log's protocol level. A new log gets 5. See
+                                log, or else the newest of the log's protocol level. A new log gets 6. See
                                 docs/how-to/upgrade.md#generators.
                               format: int32
-                              maximum: 5.0
+                              maximum: 6.0
                               minimum: 2.0
                               nullable: true
                               type: integer

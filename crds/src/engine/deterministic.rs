@@ -13,15 +13,15 @@ use super::receive::ReceiveRule;
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
-    /// The rules that derive a command's values: 2, 4 or 5. From 4 on, values do not depend on one-time work,
+    /// The rules that derive a command's values: 2, 4, 5 or 6. From 4 on, values do not depend on one-time work,
     /// short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
     /// Changes are recorded in the log and apply from that position. Default: the one that the class has in the
-    /// log, or else the newest of the log's protocol level. A new log gets 5. See
+    /// log, or else the newest of the log's protocol level. A new log gets 6. See
     /// docs/how-to/upgrade.md#generators.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 2, max = 5))]
+    #[schemars(range(min = 2, max = 6))]
     pub generator: Option<i32>,
-    /// With generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
+    /// From generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
     /// at most 16, select the requests for which nothing waits. Their handlers must not change the state after they
     /// respond. Changes are recorded in the log and apply from that position.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

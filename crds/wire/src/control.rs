@@ -181,8 +181,16 @@ mod tests {
         let unknown = raised.replace(r#""generator":2"#, r#""generator":3"#);
         assert!(matches!(Control::decode(SETTINGS, unknown.as_bytes()), Control::Unknown { .. }));
 
-        let cases =
-            [(16, 4, false), (17, 4, true), (17, 3, false), (19, 5, false), (20, 5, true), (20, 6, false)];
+        let cases = [
+            (16, 4, false),
+            (17, 4, true),
+            (17, 3, false),
+            (19, 5, false),
+            (20, 5, true),
+            (20, 6, false),
+            (21, 6, true),
+            (21, 7, false),
+        ];
         for (level, generator, is_known) in cases {
             let changed = encoded
                 .replace(r#""level":8"#, &format!(r#""level":{level}"#))

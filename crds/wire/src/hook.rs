@@ -9,6 +9,7 @@
 //! | `TOKEN probe` | Respond to [`PROBE_PATH`] with a `decree-hook` header that lists the supported generators |
 //! | `TOKEN GENERATOR POSITION MILLISECONDS ENTROPY` | Handle the request with this clock and entropy |
 //! | `TOKEN GENERATOR load MILLISECONDS ENTROPY` | The same for loading a snapshot, whose calls are not recorded |
+//! | `TOKEN GENERATOR read MILLISECONDS ENTROPY` | The same clock for the sidecar's own read during a replay, such as a health check |
 //!
 //! # Processes and handlers
 //!
@@ -30,14 +31,34 @@
 //!
 //! - `PROCESS`: refuse the command unless this is that process. With `~` before it, refuse only if that is another
 //!   process which is still running. `-` accepts every process.
-//! - `LABEL` names the command's handler until it ends, and is opaque. With `-`, the handler is not tracked.
-//! - `KEY` is opaque too. A running handler blocks the command if their keys are equal, or if either is `*`.
+//! - `LABEL` names the command's handler until it ends. With `-`, the handler is not tracked.
+//! - `KEY` is opaque. A running handler blocks the command if their keys are equal, or if either is `*`.
 //! - `WAIT`: the hook may hold a blocked command for this many milliseconds. It refuses one that is still blocked. With
 //!   `release`, the blocking handlers stop blocking any command, but a probe still lists them.
 //!
 //! The application never sees a refused request. The hook responds with 503, an empty body, `decree-hook-process`, and
 //! `decree-hook-refused: process` or `decree-hook-refused: handler`. In the second case, `decree-hook-running` lists the
 //! blocking handlers.
+//!
+//! # The handler table
+//!
+//! A probe reaches only one worker, and none that is busy or dead. A hook that supports [`GENERATOR_6`] therefore also
+//! writes to the file `handlers` in its directory, for commands of either generator. A label that begins with a number
+//! and a dot gives the offset:
+//!
+//! | When | The hook writes at that offset |
+//! | --- | --- |
+//! | Before the application sees the command | `R PROCESS KEY LABEL` and a newline, with its own process |
+//! | When the handler ends, before a held command proceeds | `E` |
+//!
+//! An `R` whose process is gone shows that a handler was cut short.
+//!
+//! # Calls and warnings
+//!
+//! The hook adds the header `decree-command` to calls to upstreams and to read barriers. It has the command's position, or
+//! `none`.
+//!
+//! To warn the user, the hook writes one line to `status/warning-KIND`. The sidecar reports it for an hour.
 
 use std::fmt;
 use std::str::FromStr;
@@ -55,12 +76,58 @@ pub const GENERATOR_4_LEVEL: u32 = 17;
 pub const GENERATOR_5: u32 = 5;
 /// The protocol level that adds [`GENERATOR_5`].
 pub const GENERATOR_5_LEVEL: u32 = 20;
+/// A command lasts until its handler ends, so that its calls after the response are recorded too.
+pub const GENERATOR_6: u32 = 6;
+/// The protocol level that adds [`GENERATOR_6`].
+pub const GENERATOR_6_LEVEL: u32 = 21;
+/// The generator of a new log at the newest protocol level.
+pub const DEFAULT_GENERATOR: u32 = GENERATOR_6;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
 /// The file name of the Java hook, which is installed in the subdirectory `java`.
 pub const JAVA_JAR: &str = "decree-hook.jar";
 /// The path of the request that checks whether the hook handles the application's requests.
 pub const PROBE_PATH: &str = "/.decree/hook";
+
+/// A behavior that one generator introduces, and every later one keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Capability {
+    /// Each task and thread job has its own random values, which a class with keys needs.
+    TaskEntropy,
+    /// The hook does not assume that commands arrive one at a time.
+    Overlap,
+    /// Values depend on neither a process's one-time work nor its speed.
+    StableValues,
+    /// The sidecar's own requests can have log time: a snapshot's load, and reads during a replay.
+    SidecarClock,
+    /// A signature's nonce depends on its key and message.
+    SignatureNonces,
+    /// The sidecar waits for handlers, and checks which process serves.
+    Handlers,
+    /// A command's calls are recorded until its handler ends, and later ones are refused.
+    HandlerCalls,
+}
+
+impl Capability {
+    /// The generator that introduces it.
+    #[must_use]
+    pub const fn first_generator(self) -> u32 {
+        match self {
+            Self::TaskEntropy => 2,
+            Self::Overlap => 3,
+            Self::StableValues | Self::SidecarClock => GENERATOR_4,
+            Self::SignatureNonces | Self::Handlers => GENERATOR_5,
+            Self::HandlerCalls => GENERATOR_6,
+        }
+    }
+
+    /// Whether `generator` has it.
+    #[must_use]
+    pub const fn is_in(self, generator: u32) -> bool {
+        generator >= self.first_generator()
+    }
+}
 
 /// The newest generator before [`GENERATOR_4`] that this protocol `level` has. Every earlier one stays valid.
 #[must_use]
@@ -75,9 +142,10 @@ pub fn newest_generator(level: u32) -> u32 {
 /// of generator 2, because it cannot be combined with keys.
 #[must_use]
 pub fn choose_generator(named: Option<u32>, current: Option<u32>, level: u32) -> u32 {
-    let wanted = named.or(current).unwrap_or(GENERATOR_5);
-    let valid =
-        (GENERATOR_4..=wanted.min(GENERATOR_5)).rev().find(|generator| is_valid_generator(*generator, level));
+    let wanted = named.or(current).unwrap_or(DEFAULT_GENERATOR);
+    let valid = (GENERATOR_4..=wanted.min(DEFAULT_GENERATOR))
+        .rev()
+        .find(|generator| is_valid_generator(*generator, level));
     valid.unwrap_or_else(|| newest_generator(level))
 }
 
@@ -87,6 +155,7 @@ pub fn is_valid_generator(generator: u32, level: u32) -> bool {
     match generator {
         GENERATOR_4 => level >= GENERATOR_4_LEVEL,
         GENERATOR_5 => level >= GENERATOR_5_LEVEL,
+        GENERATOR_6 => level >= GENERATOR_6_LEVEL,
         _ => (GENERATOR..=newest_generator(level)).contains(&generator),
     }
 }
@@ -98,7 +167,11 @@ pub fn is_valid_generator(generator: u32, level: u32) -> bool {
 /// Later generators never make that assumption.
 #[must_use]
 pub fn command_generator(configured: u32, has_keys: bool) -> u32 {
-    if has_keys && configured == 2 { 3 } else { configured }
+    if has_keys && Capability::TaskEntropy.is_in(configured) {
+        configured.max(Capability::Overlap.first_generator())
+    } else {
+        configured
+    }
 }
 
 /// The value of a command's [entropy attribute](crate::attributes::name::ENTROPY), which snapshots store:
@@ -220,7 +293,9 @@ mod tests {
 
     #[test]
     fn the_entropy_attribute_is_stable() {
-        for (generator, stored) in [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab"), (5, "5:ab")] {
+        for (generator, stored) in
+            [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab"), (5, "5:ab"), (6, "6:ab")]
+        {
             assert_eq!(encode_entropy(generator, "ab".into()), stored);
             assert_eq!(decode_entropy(stored), Some((generator, "ab")));
         }
@@ -232,7 +307,8 @@ mod tests {
         assert_eq!(choose_generator(Some(2), Some(5), 20), 2);
         assert_eq!(choose_generator(Some(5), Some(2), 19), 4);
         assert_eq!([1, 2, 4, 5].map(|current| choose_generator(None, Some(current), 20)), [2, 2, 4, 5]);
-        assert_eq!([10, 11, 17, 20].map(|level| choose_generator(None, None, level)), [1, 2, 4, 5]);
+        assert_eq!([10, 11, 17, 20, 21].map(|level| choose_generator(None, None, level)), [1, 2, 4, 5, 6]);
+        assert_eq!([choose_generator(Some(6), None, 20), choose_generator(None, Some(5), 21)], [5, 5]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The generator of a class whose spec names none, and how the status reports it. No I/O.
 //!
 //! `status.generators` has it. Operators up to 0.5.0 read and write only a condition, which names each such class
-//! that lacks the newest generator.
+//! whose generator is older than 5.
 
 use decree_crds::DecisionEngine;
 use decree_wire::hook::{GENERATOR_5, GENERATOR_5_LEVEL, newest_generator};

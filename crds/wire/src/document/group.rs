@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::file_state::exclusion_error;
 use crate::group::{Durability, Genesis};
-use crate::hook::{GENERATOR, is_valid_generator};
+use crate::hook::{Capability, is_valid_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, BLOCKS_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings,
@@ -180,13 +180,13 @@ impl Group {
             check(
                 hooks.all(|hook| is_valid_generator(hook.generator, settings.level())),
                 "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11, or 4 with level 17, \
-                 or 5 with level 20",
+                 or 5 with level 20, or 6 with level 21",
             );
             let keyed = settings.classes.values().filter(|class| class.extensions.concurrency.is_some());
             let mut hooks = keyed.filter_map(|class| class.extensions.deterministic.as_ref());
             check(
-                hooks.all(|hook| hook.generator != GENERATOR),
-                "concurrency requires deterministic.generator 2, 4 or 5",
+                hooks.all(|hook| Capability::TaskEntropy.is_in(hook.generator)),
+                "concurrency requires deterministic.generator 2, 4, 5 or 6",
             );
             check(
                 settings.level() >= READ_ONLY_LEVEL || !engine.read_only,

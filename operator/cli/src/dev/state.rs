@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_sidecar::backup::Summary;
-use decree_wire::hook::GENERATOR_5;
+use decree_wire::hook::DEFAULT_GENERATOR;
 use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
@@ -305,7 +305,7 @@ impl Saved {
             skipped: BTreeSet::new(),
             unaffected: BTreeMap::new(),
             accepted_replay: None,
-            generator: Some(GENERATOR_5.cast_signed()),
+            generator: Some(DEFAULT_GENERATOR.cast_signed()),
             import: export.map(|export| SavedImport {
                 id: export.id.clone(),
                 first_position: export.first_position,

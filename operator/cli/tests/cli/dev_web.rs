@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use crate::ports::with_test_ports;
 use crate::session::{Agent, Session};
 use crate::support::{DECREE, client, spawn, start, write_manifest};
-use crate::wait::{wait_for, wait_output};
+use crate::wait::{wait_equal_files, wait_for, wait_output};
 
 const BOOKINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/bookings.py");
 
@@ -54,17 +54,6 @@ fn wait_bookings(session: &Session, expected: &Value) {
             anyhow::ensure!(found == *expected, "{} has {found}", agent.name);
         }
         Ok(true)
-    });
-}
-
-fn wait_equal_files(session: &Session) {
-    wait_for("equal state checks", || {
-        let replicas = session.settled()?;
-        let is_equal = |(_, replica): &(Agent, Value)| {
-            replica["stateCheck"]["position"] == replica["position"]
-                && replica["stateCheck"] == replicas[0].1["stateCheck"]
-        };
-        Ok(replicas.iter().all(is_equal))
     });
 }
 

@@ -6,6 +6,7 @@ use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
+use decree_wire::hook::Capability;
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
 use decree_wire::receive::{Receive, ReceiveRule};
@@ -251,18 +252,20 @@ fn digest(digest: Digest) -> DigestOf {
     }
 }
 
-/// Unless the class names generator 4 or 5, the log decides on the generator later.
+/// Unless the class names generator 4 or a later one, the log decides on the generator later.
 fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
     let spec = agent.app.deterministic.as_ref()?;
     let generator = spec.generator;
     errors.require(
-        matches!(generator, None | Some(2 | 4 | 5)),
-        format!("spec.agents[{}].app.deterministic.generator must be 2, 4 or 5", agent.class),
+        matches!(generator, None | Some(2 | 4..=6)),
+        format!("spec.agents[{}].app.deterministic.generator must be 2, 4, 5 or 6", agent.class),
     );
     let mut hook = HookSettings::default();
     hook.detached = spec.detached.iter().map(request_rule).collect();
-    if let Some(chosen @ (4 | 5)) = generator {
-        hook.generator = chosen.cast_unsigned();
+    if let Some(chosen) = generator.map(i32::unsigned_abs)
+        && Capability::StableValues.is_in(chosen)
+    {
+        hook.generator = chosen;
     }
     Some(hook)
 }
@@ -279,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_can_choose_generator_2_4_or_5() {
+    fn a_class_can_choose_generator_2_4_5_or_6() {
         let validated = |generator: &str| {
             let app = format!("{{port: 80, deterministic: {{runtime: Node, generator: {generator}}}}}");
             let agent = serde_yaml::from_str(&format!("{{class: a, app: {app}}}")).unwrap();
@@ -287,8 +290,8 @@ mod tests {
             let settings = hook(&agent, &mut errors).unwrap();
             errors.into_message().map_or(Ok(settings.generator), Err)
         };
-        assert_eq!(["null", "2", "4", "5"].map(validated), [Ok(1), Ok(1), Ok(4), Ok(5)]);
-        assert!(validated("3").unwrap_err().contains("generator must be 2, 4 or 5"));
+        assert_eq!(["null", "2", "4", "5", "6"].map(validated), [Ok(1), Ok(1), Ok(4), Ok(5), Ok(6)]);
+        assert!(validated("3").unwrap_err().contains("generator must be 2, 4, 5 or 6"));
     }
 
     #[test]

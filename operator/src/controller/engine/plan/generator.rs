@@ -6,7 +6,7 @@
 use decree_crds::DecisionEngine;
 use decree_crds::engine::additions::{GeneratorStatus, StatusAdditions};
 use decree_wire::hook::{
-    GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5, GENERATOR_5_LEVEL, choose_generator,
+    Capability, GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL, choose_generator,
 };
 use decree_wire::settings::{DETERMINISTIC_LEVEL, Settings};
 
@@ -39,7 +39,8 @@ pub(super) fn inherit(wanted: &mut Settings, object: &DecisionEngine, current: i
 pub(super) fn newest_level(fetched: &Fetched) -> Option<u32> {
     unset(&fetched.object).next()?;
     let supported = outdated::level(&fetched.view, &fetched.pods);
-    let levels = [GENERATOR_5_LEVEL, GENERATOR_4_LEVEL, GENERATOR_2_LEVEL, DETERMINISTIC_LEVEL];
+    let levels =
+        [GENERATOR_6_LEVEL, GENERATOR_5_LEVEL, GENERATOR_4_LEVEL, GENERATOR_2_LEVEL, DETERMINISTIC_LEVEL];
     levels.into_iter().find(|level| *level <= supported)
 }
 
@@ -71,14 +72,17 @@ pub(super) fn report(settings: &Settings, object: &DecisionEngine, alerts: &mut 
     alerts.retain(|alert| alert.reason != CONDITION);
     let mut sentences = Vec::new();
     for class in unset(object) {
-        if let Some(generator) = settings.generator(class).filter(|generator| *generator < GENERATOR_5) {
+        if let Some(generator) =
+            settings.generator(class).filter(|generator| !Capability::SignatureNonces.is_in(*generator))
+        {
             sentences.push(format!("{}{generator} from its log.", message_prefix(class)));
         }
     }
     if !sentences.is_empty() {
         let message = format!(
-            "{} Its signatures can reveal their key. Set app.deterministic.generator to {GENERATOR_5}.",
-            sentences.join(" ")
+            "{} Its signatures can reveal their key. Set app.deterministic.generator to {} or later.",
+            sentences.join(" "),
+            Capability::SignatureNonces.first_generator()
         );
         alerts.push(Alert { reason: CONDITION, message });
     }
@@ -151,7 +155,7 @@ mod tests {
     #[test]
     fn a_new_log_starts_with_the_newest_generator_unless_its_image_is_unknown() {
         let mut state = recreated(settings(2, 11));
-        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(5));
+        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(6));
         state.object.spec.sidecar.image = Some("sidecar:older".into());
         assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(1));
         state.object.spec.sidecar.image = None;
@@ -161,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_recreated_engine_keeps_and_reports_the_generator_of_the_last_entry() {
-        for (generator, level) in [(1, 10), (2, 11), (2, 20), (4, 19), (4, 20), (5, 20)] {
+        for (generator, level) in [(1, 10), (2, 11), (2, 20), (4, 19), (4, 20), (5, 20), (5, 21)] {
             let mut state = recreated(settings(generator, level));
             let planned = plan(&unnamed(), &state);
             assert_eq!(log_actions(&planned), [""; 0], "{generator} at {level}");
@@ -215,15 +219,17 @@ mod tests {
 
     #[test]
     fn the_status_has_the_generator_without_the_condition() {
-        let mut state = recreated(settings(4, 20));
-        reconcile(&mut state);
-        state.object.status.as_mut().unwrap().conditions.clear();
-        assert_eq!(in_status(&state.object, "opa"), Some(4));
+        for (generator, level) in [(4, 20), (5, 21), (6, 21)] {
+            let mut state = recreated(settings(generator, level));
+            assert_eq!(appended(&reconcile(&mut state)), None);
+            state.object.status.as_mut().unwrap().conditions.clear();
+            assert_eq!(in_status(&state.object, "opa"), Some(generator));
+        }
     }
 
     #[test]
     fn a_new_log_with_its_own_image_gets_the_newest_generator_once_its_sidecars_report() {
-        for (reported, generator, level) in [(20, 5, 20), (19, 4, 17), (15, 2, 11)] {
+        for (reported, generator, level) in [(21, 6, 21), (20, 5, 20), (19, 4, 17), (15, 2, 11)] {
             let mut state = recreated(settings(1, 8));
             state.object.spec.sidecar.image = Some("mirror/sidecar".into());
             let mut additions = StatusAdditions::default();
@@ -231,14 +237,14 @@ mod tests {
             state.object.set_status_additions(&additions);
             assert_eq!(appended(&reconcile(&mut state)), None);
 
-            state.view = level::tests::agents(&[20, reported]).view;
+            state.view = level::tests::agents(&[21, reported]).view;
             assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(generator));
             assert_eq!(appended(&reconcile(&mut state)), Some(generator));
             state.read.as_mut().unwrap().last = Some((6, settings(generator, level)));
             assert_eq!(appended(&reconcile(&mut state)), None);
             assert!(!state.object.status_additions().generators_pending);
 
-            state.view = level::tests::agents(&[20, 20]).view;
+            state.view = level::tests::agents(&[21, 21]).view;
             assert_eq!(appended(&reconcile(&mut state)), None, "an upgrade alone");
         }
     }

@@ -8,14 +8,14 @@ use decree_crds::engine::status::SettingsStatus;
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::heartbeat::{Heartbeat, reason};
-use decree_wire::hook::{GENERATOR_4, GENERATOR_4_LEVEL, GENERATOR_5, GENERATOR_5_LEVEL};
+use decree_wire::hook::{Capability, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings,
     DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
-    NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL,
-    REFUSALS_LEVEL, RESYNC_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL,
-    SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
+    INDEXES_LEVEL, NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL,
+    RECORDING_LEVEL, REFUSALS_LEVEL, RESYNC_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL,
+    SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::{generator, read_only, resync};
@@ -55,8 +55,9 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         generator::newest_level(fetched),
         request::level(&fetched.object).ok().flatten().filter(|level| *level > BASE_LEVEL),
         excludes_paths(engine).then_some(BLOCKS_LEVEL),
-        opts_in_to(engine, GENERATOR_5).then_some(GENERATOR_5_LEVEL),
-        opts_in_to(engine, GENERATOR_4).then_some(GENERATOR_4_LEVEL),
+        opts_in_to(engine, Capability::HandlerCalls).then_some(GENERATOR_6_LEVEL),
+        opts_in_to(engine, Capability::Handlers).then_some(GENERATOR_5_LEVEL),
+        opts_in_to(engine, Capability::StableValues).then_some(GENERATOR_4_LEVEL),
         has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
         filters_paths(engine).then_some(SPELLINGS_LEVEL),
         has_subscriptions(engine).then_some(SUBSCRIPTIONS_LEVEL),
@@ -126,11 +127,11 @@ fn uses_deterministic_level(engine: &Engine) -> bool {
         .any(|class| !class.settings.clone().at_level(DETERMINISTIC_LEVEL).extensions.is_empty())
 }
 
-/// Whether a class names this generator or a later one.
-fn opts_in_to(engine: &Engine, generator: u32) -> bool {
+/// Whether a class names a generator with this capability.
+fn opts_in_to(engine: &Engine, capability: Capability) -> bool {
     let mut hooks =
         engine.classes.iter().filter_map(|class| class.settings.extensions.deterministic.as_ref());
-    hooks.any(|hook| hook.generator >= generator)
+    hooks.any(|hook| capability.is_in(hook.generator))
 }
 
 fn has_batches_or_events(engine: &Engine) -> bool {
@@ -264,12 +265,13 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         ),
         (has_subscriptions(engine), SUBSCRIPTIONS_LEVEL, "Commands have no events for spec.subscriptions"),
         (
-            opts_in_to(engine, GENERATOR_4),
+            opts_in_to(engine, Capability::StableValues),
             GENERATOR_4_LEVEL,
             "app.deterministic.generator does not take effect",
         ),
         (matches!(resync::pending(engine, fetched), Ok(Some(_))), RESYNC_LEVEL, "The resync does not begin"),
-        (opts_in_to(engine, GENERATOR_5), GENERATOR_5_LEVEL, "Generator 5 does not take effect"),
+        (opts_in_to(engine, Capability::Handlers), GENERATOR_5_LEVEL, "Generator 5 does not take effect"),
+        (opts_in_to(engine, Capability::HandlerCalls), GENERATOR_6_LEVEL, "Generator 6 does not take effect"),
         (excludes_paths(engine), BLOCKS_LEVEL, "snapshot.volume.exclude does not take effect"),
         (true, requested, "The annotation decree.dev/protocol-level does not take effect"),
     ];
@@ -366,6 +368,11 @@ pub(super) fn held(engine: &Engine, fetched: &Fetched, level: Option<u32>) -> Op
         (uses_handovers, REFUSALS_LEVEL, "halts a replay that accepts a command which its revision refused"),
         (reads_state, PACING_LEVEL, "shortens and spaces the pauses for snapshots and state checks"),
         (classes.iter().any(Agent::has_volume), BLOCKS_LEVEL, "stores only the changed blocks of a volume"),
+        (
+            classes.iter().any(Agent::has_volume),
+            INDEXES_LEVEL,
+            "leaves Chroma, LanceDB and FTS5's indexes out of the volume check",
+        ),
     ];
     let reached = level.max(requested(fetched));
     let mut sentences = Vec::from_iter(request::level(&fetched.object).err());
@@ -394,6 +401,7 @@ pub(super) mod tests {
 
     use decree_wire::document::snapshots::Snapshots;
     use decree_wire::heartbeat::Trouble;
+    use decree_wire::hook::{GENERATOR_4, GENERATOR_5, GENERATOR_6};
     use decree_wire::pod::env::DETERMINISTIC;
     use decree_wire::settings::{HookSettings, TotalsSettings};
 
@@ -705,6 +713,21 @@ pub(super) mod tests {
             let hook = settings.classes["opa"].extensions.deterministic.as_ref();
             assert_eq!(hook.unwrap().generator, generator);
         }
+    }
+
+    #[test]
+    fn generator_5_stays_in_effect_while_6_waits_for_its_level() {
+        let mut hook = HookSettings::default();
+        hook.generator = GENERATOR_6;
+        let mut engine = example();
+        engine.classes[0].settings.extensions.deterministic = Some(hook);
+        assert_eq!(next(&engine, &agents(&[21, 21]), Some(20)), (Some(21), None));
+        let (level, alert) = next(&engine, &agents(&[21, 20]), Some(20));
+        assert!(level == Some(20) && alert.unwrap().message.starts_with("Generator 6"));
+        assert_eq!(
+            [20, 21].map(|level| engine.settings_at("c", Some(level)).generator("opa")),
+            [Some(5), Some(6)]
+        );
     }
 
     #[test]

@@ -17,13 +17,18 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 24] = [
+const FEATURE_TROUBLES: [&str; 32] = [
     reason::APPLICATION_USES_TLS,
     reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
     reason::SEVERAL_WORKERS,
     reason::HANDLER_OVERDUE,
+    reason::HOOK_WARNING,
+    reason::LATE_CALL,
+    reason::WRITE_MISSING,
+    reason::DATA_VOLUME_NEARLY_FULL,
     reason::STATE_CHECK_FAILED,
+    reason::LIMITER_NOT_RESTORED,
     reason::UNREPLICATED_WRITES,
     reason::CREDENTIALS_DROPPED,
     reason::REDIS_UNAVAILABLE,
@@ -42,6 +47,9 @@ const FEATURE_TROUBLES: [&str; 24] = [
     reason::IMPORT_PENDING,
     reason::IMPORT_FAILED,
     reason::OVERLOADED,
+    reason::LOG_TIME_AHEAD,
+    reason::CLOCK_SKEW,
+    reason::STALE_DISK,
 ];
 
 /// The status fields and warnings derived from an engine's agents.
@@ -273,6 +281,10 @@ fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
     let state = "Delete each pod whose state is wrong, one at a time, to rebuild it from the log.";
     let files = "Delete each pod whose files are wrong, one at a time, or list data that is not state in \
                  app.stateCheckIgnore. Files that differ from the first start need rollout.initialState: FirstPod.";
+    let opaque_files = format!(
+        "{files} An encrypted database, a pickle or a vector index can differ although its data is equal. For such a \
+         file, replace app.volumeCheck with app.stateCheck and a path that returns the data."
+    );
     let (what, advice) = match difference {
         Difference::Status(request) => {
             (format!("returned different statuses for {}", command(request)), state)
@@ -281,8 +293,10 @@ fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
             (format!("returned different bodies for {}", command(request)), responses)
         }
         Difference::State(path) if path == file_state::VOLUME => {
-            let parts = file_state::describe(&file_state::differing_parts(&hashes));
-            (format!("hold different data ({parts}) at position {position}"), files)
+            let parts = file_state::differing_parts(&hashes);
+            let advice =
+                if parts.iter().any(|part| part.table.is_none()) { opaque_files.as_str() } else { files };
+            (format!("hold different data ({}) at position {position}", file_state::describe(&parts)), advice)
         }
         Difference::State(path) => {
             (format!("hold different state (GET {path}) at position {position}"), state)

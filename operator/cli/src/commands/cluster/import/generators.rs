@@ -4,7 +4,7 @@ use anyhow::Result;
 use decree_crds::DecisionEngine;
 use decree_sidecar::backup::Summary;
 use decree_wire::PROTOCOL_LEVEL;
-use decree_wire::hook::{GENERATOR_5, choose_generator};
+use decree_wire::hook::{DEFAULT_GENERATOR, choose_generator};
 use kube::api::{ApiResource, DynamicObject};
 use kube::{Api, ResourceExt};
 use serde_json::Value;
@@ -34,7 +34,7 @@ fn inherit(agents: &mut Value, exported: impl Fn(&str) -> Option<u32>) -> bool {
         let generator = choose_generator(None, current, PROTOCOL_LEVEL);
         if let Some(Value::Object(hook)) = agent.pointer_mut("/app/deterministic")
             && !hook.contains_key("generator")
-            && generator != GENERATOR_5
+            && generator != DEFAULT_GENERATOR
         {
             hook.insert("generator".into(), generator.into());
             is_changed = true;
@@ -55,7 +55,8 @@ mod tests {
         for (hook, exported, expected) in [
             (json!({}), Some(4), json!({"generator": 4})),
             (json!({}), Some(1), json!({"generator": 2})),
-            (json!({}), Some(5), json!({})),
+            (json!({}), Some(5), json!({"generator": 5})),
+            (json!({}), Some(6), json!({})),
             (json!({}), None, json!({})),
             (json!({"generator": 5}), Some(2), json!({"generator": 5})),
             (Value::Null, Some(2), Value::Null),
