@@ -36,6 +36,7 @@ mod tls;
 
 use connection::{Connection, Failure, IDLE_TIMEOUT};
 use hook::HookClient;
+use hook::clock::ReplayClock;
 use hook::report::{Refusal, Report};
 use live::{BodyWriter, LiveResponses};
 use rotation::{Rotation, Selection};
@@ -115,6 +116,15 @@ impl HttpApp {
         self.shared.hook.require(hook);
     }
 
+    pub(crate) fn replay_clock(&self) -> Arc<ReplayClock> {
+        Arc::clone(&self.shared.hook.clock)
+    }
+
+    /// The `decree-hook` header that gives a read the replay's time, if it goes to the application's `port`.
+    pub(crate) fn replay_header(&self, port: u16) -> Option<HeaderValue> {
+        if port == self.settings().port { self.shared.hook.replay_header() } else { None }
+    }
+
     /// Probes the hook on a connection of its own.
     pub(crate) async fn probe_hook(
         &self,
@@ -131,7 +141,7 @@ impl HttpApp {
 
     /// Opens a connection for exporting or importing the application's state.
     pub(crate) async fn connect_for_state(&self) -> Result<StateConnection, String> {
-        StateConnection::open((*self.settings()).clone(), self.shared.hook.token()).await
+        StateConnection::open((*self.settings()).clone(), &self.shared.hook).await
     }
 
     fn settings(&self) -> Arc<Settings> {
@@ -290,7 +300,7 @@ impl HttpApp {
     /// Checks the application before a connection is opened. `is_responding` skips the health check.
     async fn check(&self, settings: &Settings, is_responding: bool) -> Result<Connected, HealthError> {
         let health = match settings.health_path.is_some() && !is_responding {
-            true => health::check(settings, &self.shared.tls).await,
+            true => health::check(settings, &self.shared.tls, self.shared.hook.replay_header()).await,
             false => Ok(()),
         };
         let connected = match health.inspect_err(|error| self.shared.hook.observe(error)) {
@@ -391,7 +401,7 @@ impl App for HttpApp {
         self.shared.siblings.close_idle(IDLE_TIMEOUT);
         let settings = self.settings();
         let mut check = pin!(async {
-            health::check(&settings, &self.shared.tls)
+            health::check(&settings, &self.shared.tls, self.shared.hook.replay_header())
                 .await
                 .inspect_err(|error| self.shared.hook.observe(error))?;
             self.shared.hook.check(settings.port).await

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::Bytes;
+use decree_wire::attributes::header::HOOK;
 use http::Request;
 use http::header::{HOST, HeaderValue};
 use http_body_util::Full;
@@ -27,12 +28,25 @@ pub(super) fn connect_error(port: u16, error: &io::Error) -> HealthError {
 }
 
 /// Runs one health check on a separate connection.
-pub(super) async fn check(settings: &Settings, tls: &TlsDetector) -> Result<(), HealthError> {
-    let health = request(settings, tls).await;
+pub(super) async fn check(
+    settings: &Settings,
+    tls: &TlsDetector,
+    replay_header: Option<HeaderValue>,
+) -> Result<(), HealthError> {
+    let has_replay_time = replay_header.is_some();
+    let mut health = request(settings, tls, replay_header).await;
+    // The replay's time stands still until the check passes, so a warm-up period or a rate limit would never end.
+    if has_replay_time && matches!(health, Err(HealthError::Unhealthy { .. })) {
+        health = request(settings, tls, None).await;
+    }
     if tls.expects_tls(settings.port).await { Err(HealthError::Tls { port: settings.port }) } else { health }
 }
 
-async fn request(settings: &Settings, tls: &TlsDetector) -> Result<(), HealthError> {
+async fn request(
+    settings: &Settings,
+    tls: &TlsDetector,
+    replay_header: Option<HeaderValue>,
+) -> Result<(), HealthError> {
     let port = settings.port;
     let mut connection = Connection::open(port).await.map_err(|error| connect_error(port, &error))?;
     let Some(path) = &settings.health_path else { return Ok(()) };
@@ -41,6 +55,9 @@ async fn request(settings: &Settings, tls: &TlsDetector) -> Result<(), HealthErr
     *request.uri_mut() = path.parse().map_err(|_| unhealthy(format!("{path:?} is not a valid path")))?;
     let host = HeaderValue::from_str(&format!("127.0.0.1:{port}"));
     request.headers_mut().insert(HOST, host.map_err(|e| unhealthy(e.to_string()))?);
+    if let Some(value) = replay_header {
+        request.headers_mut().insert(HOOK, value);
+    }
     let response = match timeout(RESPONSE_TIMEOUT, connection.send(request)).await {
         Ok(Ok(response)) => response,
         Ok(Err(Failure::Unsent(detail) | Failure::Sent(detail))) => {

@@ -1,8 +1,8 @@
 //! Checks that the application has loaded its hook, and passes each command's time and entropy to it.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::attributes::{header, name};
@@ -19,8 +19,10 @@ use super::health::connect_error;
 use crate::app::{Delivery, HealthError};
 use crate::hook::Installed;
 
+pub(crate) mod clock;
 pub(crate) mod report;
 
+use clock::ReplayClock;
 use report::Report;
 
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,6 +40,7 @@ pub(super) struct HookClient {
     needed: AtomicU32,
     /// The last fields of the header for the next delivery of each position.
     guards: Mutex<BTreeMap<Position, String>>,
+    pub(super) clock: Arc<ReplayClock>,
 }
 
 /// A command has entropy, which this pod cannot pass on.
@@ -51,6 +54,11 @@ impl HookClient {
 
     pub(super) fn token(&self) -> Option<HeaderValue> {
         sensitive(self.installed.get()?.token().to_owned())
+    }
+
+    /// The `decree-hook` header for one of the sidecar's own reads, during a replay.
+    pub(super) fn replay_header(&self) -> Option<HeaderValue> {
+        sensitive(format!("{} {}", self.installed.get()?.token(), self.clock.instruction()?))
     }
 
     /// Makes the next check ask again if `error` shows that the application is being restarted.

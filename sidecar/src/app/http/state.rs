@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use decree_wire::attributes::header::HOOK;
-use decree_wire::hook::{GENERATOR_4, GENERATOR_5};
+use decree_wire::hook::Capability;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::ClassSettings;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{self, describe};
-use super::hook::sensitive;
+use super::hook::{HookClient, sensitive};
 use super::settings::Settings;
 
 /// Timeout for importing a state, which is far slower than a command.
@@ -32,6 +32,7 @@ pub(crate) struct StateConnection {
     sender: SendRequest<Body>,
     settings: Settings,
     hook_token: Option<HeaderValue>,
+    replay_header: Option<HeaderValue>,
     _driver: AbortOnDropHandle<hyper::Result<()>>,
 }
 
@@ -53,14 +54,14 @@ pub(crate) fn load_instruction(
     log_time: i64,
 ) -> Option<HeaderValue> {
     let hook = class.extensions.deterministic.as_ref()?;
-    if hook.generator < GENERATOR_4 {
+    if !Capability::SidecarClock.is_in(hook.generator) {
         return None;
     }
     let entropy = hook.key.as_ref()?.entropy(&Incarnation("snapshot load".into()), position);
     // The next command may have the snapshot's log time.
     let time = log_time.max(1) - 1;
     // Like a command's, its handler may go on after the response.
-    let handler = if hook.generator >= GENERATOR_5 { " - load * release" } else { "" };
+    let handler = if Capability::Handlers.is_in(hook.generator) { " - load * release" } else { "" };
     sensitive(format!("{} load {time} {entropy}{handler}", hook.generator))
 }
 
@@ -75,19 +76,29 @@ pub(crate) fn is_missing_route(error: &str) -> bool {
 }
 
 impl StateConnection {
-    pub(super) async fn open(settings: Settings, hook_token: Option<HeaderValue>) -> Result<Self, String> {
+    pub(super) async fn open(settings: Settings, hook: &HookClient) -> Result<Self, String> {
         let failed = |error: &dyn std::fmt::Display| format!("cannot connect to the application: {error}");
         let stream = connection::connect(settings.port).await.map_err(|error| failed(&error))?;
         let (sender, driver) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-        Ok(Self { sender, settings, hook_token, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) })
+        Ok(Self {
+            sender,
+            settings,
+            hook_token: hook.token(),
+            replay_header: hook.replay_header(),
+            _driver: AbortOnDropHandle::new(tokio::spawn(driver)),
+        })
     }
 
     /// Streams the response to `GET path` into `out`. Fails if the application pauses for `overdueAfter`.
     pub(crate) async fn save(mut self, path: &str, out: &mut impl Write) -> Result<StateHeaders, String> {
         let limit = self.settings.overdue_after;
         let failed = |why: String| format!("GET {path} failed: {why}");
-        let request = self.request(Method::GET, path).body(Body::empty());
+        let mut request = self.request(Method::GET, path);
+        if let Some(value) = self.replay_header.take() {
+            request = request.header(HOOK, value);
+        }
+        let request = request.body(Body::empty());
         let (head, mut body) = self.send(request, limit).await.map_err(failed)?.into_parts();
         // Any other status, even 204 or 206, would not carry the whole state.
         if head.status != StatusCode::OK {
