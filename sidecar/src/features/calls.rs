@@ -11,6 +11,8 @@
 //! An attempt that the application rejects after a failed call is retried with a backoff that grows to 30 seconds. A
 //! rebuild repeats those attempts from the log, without the backoff. Quotas and a nearly full disk do not block a
 //! call's response.
+//!
+//! From generator 6, a command's calls stay open after its final response, until its handler ends.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -30,9 +32,9 @@ use tokio::time::timeout;
 
 use crate::log::Log;
 use crate::proposal::Renewals;
-use crate::protocol::calls::Recording;
 use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
+use crate::protocol::calls::{Recording, marked_position};
 use crate::protocol::note::CallId;
 
 mod abort;
@@ -40,6 +42,7 @@ mod backtest;
 mod command;
 mod delivery;
 mod election;
+mod late;
 mod lookahead;
 #[cfg(test)]
 mod tests;
@@ -47,6 +50,7 @@ mod tests;
 pub(crate) use backtest::CallBudget;
 pub(crate) use command::{CommandCalls, Error};
 use election::Candidate;
+use late::LateCalls;
 use lookahead::{Lookahead, PinnedRecords};
 
 /// A shorter wait is not reported.
@@ -62,6 +66,7 @@ pub(crate) struct Calls {
     in_delivery: Mutex<BTreeMap<Position, Arc<CommandCalls>>>,
     /// Keeps clients waiting for the commands whose calls make progress.
     pub(crate) renewals: Renewals,
+    late: Mutex<LateCalls>,
     needs_level: AtomicBool,
     backtest: OnceLock<Arc<CallBudget>>,
 }
@@ -77,6 +82,7 @@ pub(crate) struct RecordedDelivery {
 impl Drop for RecordedDelivery {
     fn drop(&mut self) {
         self.calls.in_delivery.lock().remove(&self.command.position);
+        self.command.set_handler(None);
         self.command.ended.cancel();
     }
 }
@@ -88,6 +94,7 @@ impl Calls {
             lookahead: Lookahead::new(log, class),
             in_delivery: Mutex::default(),
             renewals: Renewals::default(),
+            late: Mutex::default(),
             needs_level: AtomicBool::default(),
             backtest: OnceLock::new(),
         })
@@ -106,6 +113,7 @@ impl Calls {
     /// Starts the delivery of a command, unless it has no recorded upstreams.
     fn begin(self: &Arc<Self>, place: Place<'_>, recording: Recording<'_>) -> Option<RecordedDelivery> {
         self.lookahead.set_has_keys(recording.requires_mark);
+        self.late.lock().begin(place.position, recording);
         (!recording.upstreams.is_empty()).then(|| RecordedDelivery {
             calls: Arc::clone(self),
             command: Arc::new(CommandCalls::new(place, recording)),
@@ -117,11 +125,23 @@ impl Calls {
     /// `decree-command` header.
     pub(crate) fn command(&self, upstream: &str, mark: Option<&[u8]>) -> Option<Arc<CommandCalls>> {
         let in_delivery = self.in_delivery.lock();
+        let is_open = |command: &&Arc<CommandCalls>| !command.has_handler_ended();
         let command = match mark {
-            Some(mark) => in_delivery.get(&Position(std::str::from_utf8(mark).ok()?.parse().ok()?)),
-            None => in_delivery.values().next().filter(|command| !command.requires_mark),
+            Some(mark) => in_delivery.get(&marked_position(mark)?).filter(is_open),
+            None => in_delivery.values().find(is_open).filter(|command| !command.requires_mark),
         };
         command.filter(|command| command.records(upstream)).cloned()
+    }
+
+    /// Reports a call with the mark of `command`, for which [`Self::command`] found nothing, if it should have been
+    /// recorded. Returns whether it must be refused.
+    pub(crate) fn report_late(&self, upstream: &str, command: Position) -> bool {
+        self.late.lock().report(upstream, command)
+    }
+
+    /// Reports the last such call.
+    pub(crate) fn late_call(&self) -> Option<Trouble> {
+        self.late.lock().trouble()
     }
 
     /// Whether the commands in delivery require a call to `upstream` to have a mark.
@@ -228,7 +248,7 @@ message: format!(
     }
 
     async fn logged_response(&self, command: &CommandCalls, id: &CallId) -> Result<Bytes, Error> {
-        let find = |records: &CommandRecords| match records.look_up(id) {
+        let find = |records: &CommandRecords| match records.look_up(id, command.span) {
             Lookup::Response(encoded) => Some(Ok(encoded)),
             Lookup::Finished => Some(Err(Error::NotRecorded)),
             Lookup::Open => None,

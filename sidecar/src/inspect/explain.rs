@@ -19,6 +19,7 @@ use super::query::{Error, Lookup, Query, RowOutcome};
 use super::scan::{NoState, Scan};
 use super::story::{Call, Cause, ClassStory, CommandResult, Story};
 use super::{horizon, shown, trimmed};
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::transcript::Transcript;
 use crate::protocol::note::{Content, HandoverNote, Note};
 use crate::protocol::subscriptions::ledger::Ledger;
@@ -167,7 +168,12 @@ impl Effects {
             outcomes.await_record(verdict, position);
             let records = decided.iter().all(|decided| !decided.recording().upstreams.is_empty());
             if records && matches!(verdict.result, CommandResult::Ordered | CommandResult::Skipped) {
-                transcripts.insert(verdict.class.clone(), Transcript::new(verdict.class.clone(), position));
+                let span = decided
+                    .as_ref()
+                    .map(|decided| CallSpan::of_class(&decided.settings.class))
+                    .unwrap_or_default();
+                transcripts
+                    .insert(verdict.class.clone(), Transcript::new(verdict.class.clone(), position, span));
             }
         }
         let mut effects =

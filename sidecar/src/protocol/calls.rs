@@ -1,13 +1,17 @@
 //! What the log holds about recorded calls.
 
+use decree_wire::position::Position;
+
 use super::note::CallId;
 
 pub(crate) mod ledger;
 pub(crate) mod message;
 pub(crate) mod records;
+pub(crate) mod span;
 pub(crate) mod transcript;
 
 use records::Responses;
+use span::CallSpan;
 
 /// Which of a command's calls are recorded, and where.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,6 +23,9 @@ pub(crate) struct Recording<'a> {
     pub(crate) requires_mark: bool,
     /// The command may overlap earlier ones.
     pub(crate) has_key: bool,
+    pub(crate) span: CallSpan,
+    /// Its handler counts as ended at the response, and may still call upstreams.
+    pub(crate) is_detached: bool,
     /// The responses in a snapshot. Otherwise they are in the log.
     pub(crate) stored: Option<&'a Responses>,
     /// In a snapshot, the status of the command's own response if the application aborted it.
@@ -32,4 +39,9 @@ pub(crate) struct FailedCall {
     pub(crate) status: u16,
     /// The same call in the next attempt.
     pub(crate) retry: CallId,
+}
+
+/// The command that a `decree-command` header names, if any.
+pub(crate) fn marked_position(mark: &[u8]) -> Option<Position> {
+    std::str::from_utf8(mark).ok()?.parse().ok().map(Position)
 }

@@ -3,9 +3,12 @@
 //! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
 //! it, so notes need no change of the log's protocol level and do not prevent a rollback.
 //!
-//! Notes have eight versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
-//! origins and resyncs, 7 `comparison` and verified resyncs, and 8 `pacing`. A sidecar ignores a note that it does not
-//! know. For example, an aborted response stays poison for one that predates `aborted`.
+//! Notes have nine versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
+//! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, and 9 `handlerCall`, `handlersEnded`,
+//! `snapshotWanted`, `limiterLost` and a comparison's `check`. A sidecar ignores a note that it does not know.
+//! For example, an aborted response stays poison for one that predates `aborted`.
+
+use std::collections::BTreeSet;
 
 use decree_wire::control::{Barrier, Control};
 use decree_wire::entry::Body;
@@ -14,6 +17,7 @@ use decree_wire::resync::Resync;
 use serde::{Deserialize, Serialize};
 
 use super::pacing;
+use super::vote::CheckContext;
 use crate::log::NewEntry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,10 +52,20 @@ pub(crate) enum Content {
     Call(CallNote),
     /// A call of a command with a key, which shows nothing about other commands.
     KeyedCall(CallNote),
+    /// A call of a command that lasts until its handler ends. Only [`Self::HandlersEnded`] closes its calls.
+    HandlerCall(CallNote),
+    HandlersEnded(EndedHandlers),
     Handover(HandoverNote),
     Ballot(Ballot),
     Comparison(Comparison),
     Pacing(pacing::Report),
+    /// The agent has halted because its snapshot lacks a rate limiter's counters, and needs a newer one.
+    SnapshotWanted {},
+    /// That agent is about to restore `snapshot`. The command at `refused` had status 429, and succeeded in its replay.
+    LimiterLost {
+        refused: Position,
+        snapshot: Position,
+    },
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
         position: Position,
@@ -68,6 +82,9 @@ pub(crate) struct Comparison {
     pub(crate) vote: String,
     /// The other agents must reply with theirs.
     pub(crate) asks: bool,
+    /// Set from version 9, if the vote has a state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) check: Option<CheckContext>,
 }
 
 /// What an active agent says while its class's subscriptions have work.
@@ -219,6 +236,32 @@ pub(crate) struct CallNote {
     pub(crate) part: Option<ResponsePart>,
 }
 
+/// The commands whose handlers have ended, and can make no more calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EndedHandlers {
+    pub(crate) before: Position,
+    /// The earlier commands whose handlers may still be running.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) except: BTreeSet<Position>,
+}
+
+impl EndedHandlers {
+    pub(crate) fn up_to(last: Position) -> Self {
+        Self { before: last.next(), except: BTreeSet::new() }
+    }
+
+    pub(crate) fn includes(&self, command: Position) -> bool {
+        command < self.before && !self.except.contains(&command)
+    }
+
+    /// Adds the commands of `other`.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        let is_running = |command: &Position| !self.includes(*command) && !other.includes(*command);
+        self.except = self.except.union(&other.except).copied().filter(is_running).collect();
+        self.before = self.before.max(other.before);
+    }
+}
+
 /// Identifies a call within its command. Snapshots store this with postcard, so the fields are a format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct CallId {
@@ -362,7 +405,11 @@ mod tests {
         };
         let call_json = r#""call":{"position":4,"hash":"ab","occurrence":1,"caller":"c","part":{"index":0,"count":2,"data":"AA=="}}"#;
         let keyed_json = call_json.replacen("call", "keyedCall", 1);
+        let handler_json = call_json.replacen("call", "handlerCall", 1);
+        let ended = EndedHandlers { before: Position(9), except: [Position(4)].into() };
         for (content, json) in [
+            (Content::HandlerCall(call.clone()), handler_json.as_str()),
+            (Content::HandlersEnded(ended), r#""handlersEnded":{"before":9,"except":[4]}"#),
             (Content::Call(call.clone()), call_json),
             (Content::KeyedCall(call), keyed_json.as_str()),
             (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
@@ -372,11 +419,17 @@ mod tests {
                 r#""aborted":{"position":4,"status":200,"attempt":"x"}"#,
             ),
             (Content::Behind {}, r#""behind":{}"#),
+            (Content::SnapshotWanted {}, r#""snapshotWanted":{}"#),
+            (
+                Content::LimiterLost { refused: Position(4), snapshot: Position(9) },
+                r#""limiterLost":{"refused":4,"snapshot":9}"#,
+            ),
             (
                 Content::Comparison(Comparison {
                     position: Position(4),
                     vote: "0000000a".into(),
                     asks: true,
+                    check: None,
                 }),
                 r#""comparison":{"position":4,"vote":"0000000a","asks":true}"#,
             ),
@@ -401,5 +454,17 @@ mod tests {
         for agent in ["a-0", "a-0 {", r#"a-0 {"class":"a","later":{}}"#] {
             assert_eq!(Note::read(&barrier(agent), "a"), None, "{agent}");
         }
+    }
+
+    #[test]
+    fn a_handler_has_ended_once_any_note_includes_it() {
+        let ended = |before, except: [u64; 2]| EndedHandlers {
+            before: Position(before),
+            except: except.map(Position).into(),
+        };
+        let mut merged = ended(5, [1, 2]);
+        merged.merge(&ended(9, [2, 7]));
+        merged.merge(&ended(4, [2, 3]));
+        assert_eq!(merged, ended(9, [2, 7]));
     }
 }

@@ -4,6 +4,8 @@
 //! if the exporting replica has, or if the log has its status, a later snapshot or a later unkeyed command's call.
 //! Duplicates and replays leave no such proof, and neither does a class that is halted or has no pods. A class that
 //! stays silent therefore counts as stopped, and does not keep the others' commands out of the export.
+//!
+//! From generator 6, a status shows only that a client may have the response. The calls stay open until the handler ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +20,8 @@ use super::reader::ExportReader;
 use super::source::{Agents, Source};
 use crate::backup::error::Error;
 use crate::backup::format::header::Header;
-use crate::protocol::note::{Content, Note};
+use crate::protocol::calls::span::CallSpan;
+use crate::protocol::note::{Content, EndedHandlers, Note};
 use crate::util::ambient::now_ms;
 
 /// How long an export waits, for all its commands together. The client gets no data meanwhile.
@@ -28,6 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SILENCE_AFTER_CALL_MS: i64 = 45_000;
 /// The same before a command's first call. This exceeds the longest delay of a history record.
 const SILENCE_MS: i64 = 15_000;
+/// How much longer a handler may be silent after its response. This is the default of `app.overdueAfter`.
+const HANDLER_SILENCE_MS: i64 = 30_000;
 
 /// The state of a command's calls. Among several classes, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +40,8 @@ pub(super) enum Calls {
     Closed,
     /// A class made calls, and stopped without proof that it had finished the command.
     Abandoned,
+    /// The command has responded, and its handler goes on.
+    InHandler,
     Open,
 }
 
@@ -46,6 +53,7 @@ struct ClassProgress {
     /// The later commands that have made a call and are not finished, and those that finished early.
     calling: BTreeSet<Position>,
     finished: BTreeSet<Position>,
+    ended: EndedHandlers,
     /// The time until which its last note shows it to be working.
     active_until: i64,
 }
@@ -80,13 +88,15 @@ pub(super) struct OpenCalls {
     source: Source,
     reader: Option<ExportReader>,
     /// The classes that record the current command's calls.
-    recording: Vec<String>,
+    recording: BTreeMap<String, CallSpan>,
     /// Whether any of them has `concurrency`.
     pub(super) has_keys: bool,
     /// Whether the current command is void, unless it is an event.
     voids_commands: bool,
     classes: BTreeMap<String, ClassProgress>,
     sample: Option<Sample>,
+    /// See `OwnReplica::calling_handlers`. It belongs to the sample.
+    own_handlers: BTreeSet<Position>,
     /// When the export began. No selected command is newer, whatever the log's clock says.
     started: i64,
     deadline: Option<Instant>,
@@ -102,16 +112,18 @@ impl OpenCalls {
     pub(super) fn new(source: Source, header: &Header) -> Self {
         let classes = header.snapshots().iter().map(|manifest| {
             let unfinished = manifest.id.position.next();
-            (manifest.id.class.clone(), ClassProgress { unfinished, ..ClassProgress::default() })
+            let ended = EndedHandlers::up_to(manifest.id.position);
+            (manifest.id.class.clone(), ClassProgress { unfinished, ended, ..ClassProgress::default() })
         });
         Self {
             source,
             reader: None,
-            recording: Vec::new(),
+            recording: BTreeMap::new(),
             has_keys: false,
             voids_commands: false,
             classes: classes.collect(),
             sample: None,
+            own_handlers: BTreeSet::new(),
             started: header.created,
             deadline: None,
             limit: header.first_position,
@@ -128,7 +140,7 @@ impl OpenCalls {
         }
         let recording = settings.classes.iter().filter(|(_, class)| !class.extensions.recorded.is_empty());
         self.has_keys = recording.clone().any(|(_, class)| class.extensions.concurrency.is_some());
-        self.recording = recording.map(|(name, _)| name.clone()).collect();
+        self.recording = recording.map(|(name, class)| (name.clone(), CallSpan::of_class(class))).collect();
     }
 
     /// The responses of all closed commands lie before this position.
@@ -154,12 +166,12 @@ impl OpenCalls {
                 |class: &&String| receiver.map_or(!self.voids_commands, |receiver| receiver == *class);
             let states = self
                 .recording
-                .iter()
+                .keys()
                 .filter(receives)
                 .filter(|class| !filtering.contains(class))
                 .map(|class| self.state(class, command, log_time, reached));
             let calls = states.max().unwrap_or(Calls::Closed);
-            if calls != Calls::Open || reached.is_some_and(|sample| sample.is_final) {
+            if calls < Calls::InHandler || reached.is_some_and(|sample| sample.is_final) {
                 return Ok(calls);
             }
             if reached.is_some() {
@@ -177,18 +189,28 @@ impl OpenCalls {
     fn state(&self, class: &str, command: Position, log_time: i64, sample: Option<Sample>) -> Calls {
         let silent = ClassProgress::default();
         let progress = self.classes.get(class).unwrap_or(&silent);
-        if progress.is_finished(command) {
+        let spans_handler = self.recording.get(class) == Some(&CallSpan::Handler);
+        let has_responded = progress.is_finished(command);
+        if progress.ended.includes(command) || has_responded && !spans_handler {
             return Calls::Closed;
         }
         let Some(Sample { time, own: (reached, is_working), .. }) = sample else { return Calls::Open };
         let active_until = progress.active_until.max(log_time.min(self.started).saturating_add(SILENCE_MS));
+        let (open, active_until) = match has_responded {
+            true => (Calls::InHandler, active_until.saturating_add(HANDLER_SILENCE_MS)),
+            false => (Calls::Open, active_until),
+        };
         match &self.source.agents {
             Agents::Running { class: own_class, .. } if own_class == class && reached >= Some(command) => {
-                Calls::Closed
+                if self.own_handlers.contains(&command) {
+                    Calls::InHandler
+                } else {
+                    Calls::Closed
+                }
             }
-            Agents::Running { class: own_class, .. } if own_class == class && is_working => Calls::Open,
-            Agents::Running { .. } | Agents::Unknown if time < active_until => Calls::Open,
-            _ if progress.calling.contains(&command) => Calls::Abandoned,
+            Agents::Running { class: own_class, .. } if own_class == class && is_working => open,
+            Agents::Running { .. } | Agents::Unknown if time < active_until => open,
+            _ if has_responded || progress.calling.contains(&command) => Calls::Abandoned,
             _ => Calls::Closed,
         }
     }
@@ -196,7 +218,9 @@ impl OpenCalls {
     async fn take_sample(&mut self) -> Result<(), Error> {
         let (own, is_final) = match &self.source.agents {
             Agents::Running { replica, .. } => {
-                (replica.reached(), self.deadline.is_some_and(|deadline| Instant::now() >= deadline))
+                let reached = replica.reached();
+                self.own_handlers = replica.calling_handlers();
+                (reached, self.deadline.is_some_and(|deadline| Instant::now() >= deadline))
             }
             Agents::Unknown | Agents::Stopped => ((None, false), true),
         };
@@ -226,6 +250,18 @@ impl OpenCalls {
         let unfinished = progress.unfinished..entry.position;
         let has_key = matches!(content, Content::KeyedCall(_));
         match content {
+            Content::HandlerCall(call)
+                if call.position < entry.position && !progress.ended.includes(call.position) =>
+            {
+                progress.calling.insert(call.position);
+                if entry.position >= self.limit {
+                    self.overflowed = Some(call.position.min(self.overflowed.unwrap_or(call.position)));
+                }
+            }
+            Content::HandlersEnded(ended) if ended.before <= entry.position => {
+                progress.calling.retain(|command| !ended.includes(*command));
+                progress.ended.merge(&ended);
+            }
             Content::Call(call) | Content::KeyedCall(call)
                 if call.position < entry.position && !progress.is_finished(call.position) =>
             {

@@ -2,7 +2,7 @@
 //!
 //! Those include the steps of later handovers, because a command that waited for one belongs to the new revision.
 //! The export ends earlier, before a command whose recorded calls stay open. With keys it includes that command,
-//! because later ones may have been acknowledged.
+//! because later ones may have been acknowledged. So it does if only the handler of an acknowledged command goes on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
@@ -160,12 +160,15 @@ impl Selection {
             if self.is_past_end && self.is_recorded() && !self.revisions.is_undecided(self.trailer.last) {
                 self.recorded_at.get_or_insert(log_time);
             }
-            if position >= self.margin.end
-                || self.recorded_at.is_some_and(|at| log_time.saturating_sub(at) > CORRECTION_MS)
-            {
+            let has_all_statuses =
+                self.recorded_at.is_some_and(|at| log_time.saturating_sub(at) > CORRECTION_MS);
+            if position >= self.margin.end || has_all_statuses && position >= self.open_calls.end() {
                 return Ok(None);
             }
-            if let Some(selected) = self.ready.pop_front().and_then(|stored| self.select(stored)) {
+            if let Some(stored) = self.ready.pop_front()
+                && (!has_all_statuses || is_about_handlers(&stored.entry.body))
+                && let Some(selected) = self.select(stored)
+            {
                 return Ok(Some(selected));
             }
         }
@@ -192,7 +195,10 @@ impl Selection {
             Calls::Open if self.open_calls.has_keys && !self.open_calls.is_read_only => {
                 self.trailer.unfinished.get_or_insert(position);
             }
-            Calls::Open => return self.end_before(position),
+            Calls::InHandler if !self.open_calls.is_read_only => {
+                self.trailer.unfinished.get_or_insert(position);
+            }
+            Calls::InHandler | Calls::Open => return self.end_before(position),
         }
         self.trailer.commands += 1;
         let addressed = if receiver.is_some() { receiver.as_slice() } else { self.classes.as_slice() };
@@ -263,7 +269,7 @@ impl Selection {
         Some(stored)
     }
 
-    /// Whether every class has finished every selected command. No further call is then recorded for them.
+    /// Whether every class has recorded the status of every selected command.
     fn is_recorded(&self) -> bool {
         self.recorded.iter().all(|(class, recorded)| *recorded >= self.last_commands.get(class).copied())
     }
@@ -282,13 +288,27 @@ impl Selection {
     }
 }
 
+/// Such a note can follow long after its command's status.
+fn is_about_handlers(body: &Body) -> bool {
+    matches!(
+        Note::of_any_class(body),
+        Some(Note { content: Content::HandlerCall(_) | Content::HandlersEnded(_), .. })
+    )
+}
+
 /// What a note says about the commands up to `last`, if anything.
 fn limit_to(mut note: Note, last: Position) -> Option<Note> {
     let is_relevant = match &mut note.content {
         Content::Call(CallNote { position, .. })
         | Content::KeyedCall(CallNote { position, .. })
+        | Content::HandlerCall(CallNote { position, .. })
         | Content::StreamStop { position, .. }
         | Content::Aborted { position, .. } => *position <= last,
+        Content::HandlersEnded(ended) => {
+            ended.before = ended.before.min(last.next());
+            ended.except.retain(|command| *command <= last);
+            true
+        }
         Content::History(record) => {
             record.statuses.retain(|(first, _)| *first <= last);
             record.corrections.retain(|(position, _)| *position <= last);
@@ -304,6 +324,8 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
         | Content::Comparison(_)
         | Content::SnapshotRejected { .. }
         | Content::Pacing(_)
+        | Content::SnapshotWanted {}
+        | Content::LimiterLost { .. }
         | Content::Handover(_) => false,
     };
     is_relevant.then_some(note)

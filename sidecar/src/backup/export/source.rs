@@ -1,5 +1,6 @@
 //! What an export is read from.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -43,6 +44,11 @@ pub(crate) enum Agents {
 pub(crate) trait OwnReplica: Debug + Send + Sync {
     /// The last position that it has processed, and whether it is working on the next ones.
     fn reached(&self) -> (Option<Position>, bool);
+
+    /// The commands that have responded, and whose calls the log does not close yet.
+    fn calling_handlers(&self) -> BTreeSet<Position> {
+        BTreeSet::new()
+    }
 }
 
 impl OwnReplica for Handle {
@@ -50,6 +56,10 @@ impl OwnReplica for Handle {
         self.with_progress(|progress| {
             (progress.position, !matches!(progress.state, State::Halted | State::Waiting))
         })
+    }
+
+    fn calling_handlers(&self) -> BTreeSet<Position> {
+        self.commands_with_open_calls()
     }
 }
 

@@ -108,8 +108,10 @@ impl Engine {
         let mut selection = Box::pin(Export::plan(source, request)).await?.selection;
         let mut responses = 0;
         while let Some(stored) = selection.next().await? {
-            if let Some(Note { content: Content::Call(call) | Content::KeyedCall(call), .. }) =
-                Note::of_any_class(&stored.entry.body)
+            if let Some(Note {
+                content: Content::Call(call) | Content::KeyedCall(call) | Content::HandlerCall(call),
+                ..
+            }) = Note::of_any_class(&stored.entry.body)
             {
                 responses += usize::from(call.part.is_some());
             }
@@ -274,4 +276,36 @@ async fn an_export_counts_an_event_once_and_waits_for_its_calls_even_in_a_read_o
     };
     let (exported, ()) = tokio::join!(engine.export(None), work);
     assert_eq!(exported, Ok(Exported { commands: 1, responses: 1, unfinished: None }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_waits_for_a_handler_and_keeps_an_acknowledged_command_whose_handler_goes_on() {
+    for class in ["a", "b"] {
+        let engine = Engine::new(&["a"]).await;
+        let mut hooked = settings(&[class], false);
+        hooked.level = Some(21);
+        let hook = serde_json::from_value(json!({"generator": 6, "key": "a".repeat(64)})).unwrap();
+        hooked.classes.get_mut(class).unwrap().extensions.deterministic = hook;
+        engine.configure(hooked).await;
+        let command = engine.command().await;
+        engine.record(class, command).await;
+        let handler = async {
+            for occurrence in 0..2 {
+                sleep(Duration::from_secs(20)).await;
+                let part = json!({"index": 0, "count": 1, "data": ""});
+                let call = json!({"position": command, "hash": "h", "occurrence": occurrence, "caller": "pod", "part": part});
+                engine.note(json!({"class": class, "handlerCall": call})).await;
+            }
+            engine.note(json!({"class": class, "handlersEnded": {"before": command.next()}})).await;
+        };
+        let (exported, ()) = tokio::join!(engine.export(None), handler);
+        assert_eq!(exported, Ok(Exported { commands: 1, responses: 2, unfinished: None }), "{class}");
+
+        let endless = engine.command().await;
+        engine.record(class, endless).await;
+        assert_eq!(
+            engine.export(None).await,
+            Ok(Exported { commands: 2, responses: 2, unfinished: Some(endless) })
+        );
+    }
 }

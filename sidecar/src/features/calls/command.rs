@@ -1,6 +1,7 @@
 //! The calls of one command in one replica: how they are numbered, and what became of them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::delivery::Place;
@@ -11,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::protocol::calls::message::{RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{MAX_COMMAND_BYTES, Responses};
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::{FailedCall, Recording};
 use crate::protocol::note::CallId;
-use crate::replica::ports::calls::AttemptCalls;
+use crate::replica::ports::calls::{AttemptCalls, RunningHandler};
 
 /// Limit on the recorded calls in one attempt at a command.
 pub(super) const MAX_CALLS: usize = 1000;
@@ -42,6 +44,7 @@ pub(crate) struct CommandCalls {
     pub(crate) normalizes: bool,
     pub(super) requires_mark: bool,
     pub(super) has_key: bool,
+    pub(super) span: CallSpan,
     upstreams: Vec<String>,
     state: Mutex<State>,
 }
@@ -59,6 +62,8 @@ struct State {
     missing: Option<(String, Error)>,
     /// A backtest has made a call that is not in the log, so the log says nothing about retries.
     has_live_calls: bool,
+    /// Set from the final response until the delivery is dropped.
+    handler: Option<Arc<dyn RunningHandler>>,
 }
 
 /// The numbers of the calls with one hash.
@@ -82,7 +87,7 @@ pub(super) struct PendingCall<'a> {
 impl CommandCalls {
     pub(super) fn new(
         place: Place<'_>,
-        Recording { upstreams, stored, normalizes, requires_mark, has_key, .. }: Recording<'_>,
+        Recording { upstreams, stored, normalizes, requires_mark, has_key, span, .. }: Recording<'_>,
     ) -> Self {
         Self {
             epoch: place.incarnation.clone(),
@@ -92,6 +97,7 @@ impl CommandCalls {
             normalizes,
             requires_mark,
             has_key,
+            span,
             upstreams: upstreams.to_vec(),
             state: Mutex::default(),
         }
@@ -109,6 +115,15 @@ impl CommandCalls {
 
     pub(crate) fn records(&self, upstream: &str) -> bool {
         self.upstreams.iter().any(|recorded| recorded == upstream)
+    }
+
+    pub(super) fn set_handler(&self, handler: Option<Arc<dyn RunningHandler>>) {
+        self.state.lock().handler = handler;
+    }
+
+    /// The replica may not have noticed that yet, although the next command is already running.
+    pub(super) fn has_handler_ended(&self) -> bool {
+        self.state.lock().handler.as_ref().is_some_and(|handler| handler.has_ended())
     }
 
     pub(super) fn start(

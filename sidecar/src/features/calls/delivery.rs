@@ -10,8 +10,11 @@ use tokio::time::Instant;
 use super::command::Error;
 use super::{Calls, RecordedDelivery};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::{FailedCall, Recording};
-use crate::replica::ports::calls::{AttemptCalls, CallRecords, DeliveryCalls, MissingCall, RecordedCalls};
+use crate::replica::ports::calls::{
+    AttemptCalls, CallRecords, DeliveryCalls, MissingCall, RecordedCalls, RunningHandler,
+};
 
 #[async_trait]
 impl RecordedCalls for Calls {
@@ -60,16 +63,30 @@ impl DeliveryCalls for RecordedDelivery {
         self.calls.in_delivery.lock().remove(&self.command.position);
     }
 
+    fn extend(&self, handler: Arc<dyn RunningHandler>) {
+        self.command.set_handler(Some(handler));
+    }
+
+    fn last_wait(&self) -> Option<Instant> {
+        self.command.last_wait()
+    }
+
     fn end_attempt(&self, has_responded: bool) -> AttemptCalls {
         if has_responded && self.command.waiting_for().is_some() {
             let position = self.command.position;
             tracing::warn!(%position, "the application responded without waiting for a recorded call; a replay may differ");
+            if self.command.span == CallSpan::Handler {
+                self.calls.late.lock().report_unawaited(position);
+            }
         }
-        let missing = self.command.take_missing().map(|(upstream, error)| match error {
+        self.command.prepare_retry(has_responded)
+    }
+
+    fn take_missing(&self) -> Option<MissingCall> {
+        self.command.take_missing().map(|(upstream, error)| match error {
             Error::Trimmed => MissingCall::Trimmed,
             _ => MissingCall::NotRecorded { upstream },
-        });
-        AttemptCalls { missing, ..self.command.prepare_retry(has_responded) }
+        })
     }
 
     async fn retried(&self, FailedCall { retry, .. }: &FailedCall) {
@@ -78,7 +95,8 @@ impl DeliveryCalls for RecordedDelivery {
         }
         let position = self.command.position;
         let find = |records: &CommandRecords| {
-            (records.claim(retry).is_some() || records.look_up(retry) != Lookup::Open).then_some(())
+            (records.claim(retry).is_some() || records.look_up(retry, self.command.span) != Lookup::Open)
+                .then_some(())
         };
         if self.command.stored.is_none() {
             self.calls.lookahead.read_until(position, find).await;

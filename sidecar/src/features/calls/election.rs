@@ -13,6 +13,7 @@ use super::command::CommandCalls;
 use super::lookahead::Lookahead;
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::records::CommandRecords;
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::note::{CallId, CallNote, Content, ResponsePart};
 use crate::util::ambient::random_id;
 
@@ -29,6 +30,7 @@ pub(super) struct Candidate<'a> {
     agent: &'a str,
     claim: CallNote,
     has_key: bool,
+    span: CallSpan,
 }
 
 impl<'a> Candidate<'a> {
@@ -36,7 +38,7 @@ impl<'a> Candidate<'a> {
         // Not the pod's name, because a restarted sidecar must not mistake an earlier claim for its own.
         let caller = random_id().simple().to_string();
         let claim = CallNote { position: command.position, id: id.clone(), caller, part: None };
-        Self { lookahead, agent, claim, has_key: command.has_key }
+        Self { lookahead, agent, claim, has_key: command.has_key, span: command.span }
     }
 
     /// Returns once the log shows that this candidate holds the claim. Something else must be reading the log.
@@ -93,7 +95,11 @@ impl<'a> Candidate<'a> {
 
     async fn append(&self, part: Option<ResponsePart>) {
         let note = CallNote { part, ..self.claim.clone() };
-        let content = if self.has_key { Content::KeyedCall(note) } else { Content::Call(note) };
+        let content = match self.span {
+            CallSpan::Handler => Content::HandlerCall(note),
+            CallSpan::Response if self.has_key => Content::KeyedCall(note),
+            CallSpan::Response => Content::Call(note),
+        };
         self.lookahead.append(self.agent, content).await;
     }
 }

@@ -15,6 +15,7 @@ use crate::log::follower::Follower;
 use crate::log::{self, Log};
 use crate::protocol::calls::ledger::Ledger;
 use crate::protocol::calls::records::{CommandRecords, Responses};
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::note::{Content, Note, StreamStop};
 use crate::replica::ports::calls::CallRecords;
 
@@ -190,8 +191,8 @@ impl Lookahead {
 
 #[async_trait]
 impl CallRecords for Lookahead {
-    async fn responses(&self, command: Position) -> Option<Responses> {
-        self.read_until(command, CommandRecords::responses).await
+    async fn responses(&self, command: Position, span: CallSpan) -> Option<Responses> {
+        self.read_until(command, |records| records.responses(span)).await
     }
 
     async fn aborted_status(&self, command: Position) -> Option<Option<u16>> {

@@ -10,8 +10,9 @@ use super::*;
 use crate::log::NewEntry;
 use crate::log::memory::MemoryLog;
 use crate::protocol::calls::records::Responses;
-use crate::protocol::note::{Content, HistoryRecord, Note};
-use crate::replica::ports::calls::{CallRecords, DeliveryCalls, RecordedCalls};
+use crate::protocol::calls::span::CallSpan;
+use crate::protocol::note::{Content, EndedHandlers, HistoryRecord, Note};
+use crate::replica::ports::calls::{CallRecords, DeliveryCalls, RecordedCalls, RunningHandler};
 
 /// A log with one command, and an upstream whose responses are all different.
 struct Fixture {
@@ -140,7 +141,9 @@ async fn a_call_without_a_record_is_not_made_once_the_outcome_is_in_the_log() {
     let fixture = Fixture::new().await;
     fixture.call(&fixture.agent(None), "q", 0).await.unwrap();
     fixture.record_outcome().await;
-    let stored = Lookahead::new(Arc::new(fixture.log.clone()), "a".into()).responses(fixture.position).await;
+    let stored = Lookahead::new(Arc::new(fixture.log.clone()), "a".into())
+        .responses(fixture.position, CallSpan::Response)
+        .await;
     for replay in [fixture.agent(None), fixture.agent(Some(&stored.unwrap()))] {
         assert_eq!(fixture.call(&replay, "q", 0).await, Ok("q 1".into()));
         assert_eq!(replay.command.take_missing(), None);
@@ -340,4 +343,50 @@ async fn every_agent_follows_the_renewals_of_a_call_but_not_those_of_a_retry_in_
             agent.command.prepare_retry(true);
         }
     }
+}
+
+impl RunningHandler for AtomicBool {
+    fn has_ended(&self) -> bool {
+        self.load(Ordering::Relaxed)
+    }
+}
+
+fn begin_handler(calls: &Arc<Calls>, position: Position) -> RecordedDelivery {
+    let place = Place { incarnation: &Incarnation("i".into()), position, log_time: 0 };
+    calls
+        .begin(
+            place,
+            Recording { upstreams: &["llm".into()], span: CallSpan::Handler, ..Recording::default() },
+        )
+        .unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_calls_once_after_its_status_is_recorded_and_never_after_its_end() {
+    let fixture = Fixture::new().await;
+    let agent = || begin_handler(&fixture.agent(None).calls, fixture.position);
+    fixture.record_outcome().await;
+    assert_eq!(fixture.call(&agent(), "q", 15).await, Ok("q 1".into()));
+    let content = Content::HandlersEnded(EndedHandlers::up_to(fixture.position));
+    fixture.log.append(&Note { agent: "a-0".into(), class: "a".into(), content }.entry()).await.unwrap();
+
+    let replay = agent();
+    assert_eq!(fixture.call(&replay, "q", 0).await, Ok("q 1".into()));
+    assert_eq!((fixture.call(&replay, "other", 0).await, fixture.calls()), (Err(Error::NotRecorded), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unmarked_call_belongs_to_a_held_command_as_soon_as_the_earlier_handler_ends() {
+    let fixture = Fixture::new().await;
+    let calls = Arc::clone(&fixture.agent(None).calls);
+    let [earlier, held] = [1, 2].map(|position| begin_handler(&calls, Position(position)));
+    let has_ended = Arc::new(AtomicBool::new(false));
+    earlier.open();
+    earlier.extend(has_ended.clone());
+    held.open();
+    let owner =
+        |mark: Option<&str>| calls.command("llm", mark.map(str::as_bytes)).map(|calls| calls.position.0);
+    assert_eq!([None, Some("1")].map(owner), [Some(1), Some(1)]);
+    has_ended.store(true, Ordering::Relaxed);
+    assert_eq!([None, Some("1")].map(owner), [Some(2), None]);
 }

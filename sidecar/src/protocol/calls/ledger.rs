@@ -14,6 +14,7 @@ use decree_wire::snapshot::{SnapshotEntry, Step};
 use tokio::sync::Notify;
 
 use super::records::CommandRecords;
+use super::span::CallSpan;
 use crate::protocol::note::{CallNote, Content, HistoryRecord, Note};
 
 /// Limit on the records that are not pinned. It is enforced whenever an eighth of it has been added.
@@ -116,9 +117,15 @@ impl Ledger {
                 for (_, records) in self.concerned(..note.position, at) {
                     records.is_finished = true;
                 }
-                self.add_call(note, entry);
+                self.add_call(note, CallSpan::Response, entry);
             }
-            (_, Some(Content::KeyedCall(note))) => self.add_call(note, entry),
+            (_, Some(Content::KeyedCall(note))) => self.add_call(note, CallSpan::Response, entry),
+            (_, Some(Content::HandlerCall(note))) => self.add_call(note, CallSpan::Handler, entry),
+            (_, Some(Content::HandlersEnded(ended))) if ended.before <= at => {
+                for (command, records) in self.concerned(..ended.before, at) {
+                    records.has_handler_ended |= ended.includes(command);
+                }
+            }
             (_, Some(Content::Aborted { position, status, attempt })) => {
                 for (_, records) in self.concerned(position..=position, at) {
                     records.add_abort(status, &attempt);
@@ -160,10 +167,10 @@ impl Ledger {
         })
     }
 
-    fn add_call(&mut self, note: CallNote, entry: &Entry) {
+    fn add_call(&mut self, note: CallNote, span: CallSpan, entry: &Entry) {
         self.added_bytes += note.part.as_ref().map_or(0, |part| part.data.len());
         if let Some((_, records)) = self.concerned(note.position..=note.position, entry.position).next() {
-            records.add_call(note, entry);
+            records.add_call(note, span, entry);
         }
     }
 
@@ -211,7 +218,7 @@ mod tests {
     use super::*;
     use crate::log::NewEntry;
     use crate::protocol::calls::records::{Lookup, MAX_COMMAND_BYTES};
-    use crate::protocol::note::{CallId, ResponsePart, StreamStop};
+    use crate::protocol::note::{CallId, EndedHandlers, ResponsePart, StreamStop};
 
     const COMMAND: Position = Position(10);
 
@@ -267,7 +274,7 @@ mod tests {
     }
 
     fn result(notes: impl IntoIterator<Item = Content>) -> Lookup {
-        records(notes.into_iter().map(|note| (0, note))).look_up(&id())
+        records(notes.into_iter().map(|note| (0, note))).look_up(&id(), CallSpan::Response)
     }
 
     #[test]
@@ -301,6 +308,23 @@ mod tests {
     }
 
     #[test]
+    fn only_the_end_of_a_handler_closes_its_calls() {
+        let Content::Call(response) = call(COMMAND, "a", Some((0, 1, b"1"))) else { panic!("not a call") };
+        let after = |note| {
+            records([(0, note), (0, Content::HandlerCall(response.clone()))])
+                .look_up(&id(), CallSpan::Handler)
+        };
+        let ended = |last| Content::HandlersEnded(EndedHandlers::up_to(Position(last)));
+        let others = Content::HandlersEnded(EndedHandlers { before: Position(15), except: [COMMAND].into() });
+        for unrelated in
+            [history(COMMAND), early(COMMAND), call(Position(11), "b", None), ended(9), ended(99), others]
+        {
+            assert_eq!(after(unrelated), Lookup::Response("1".into()));
+        }
+        assert_eq!([ended(10), ended(19)].map(after), [Lookup::Finished, Lookup::Finished]);
+    }
+
+    #[test]
     fn responses_beyond_a_commands_limit_are_dropped() {
         let data = vec![0; MAX_COMMAND_BYTES / 2];
         let parts = (0..3).map(|index| call(COMMAND, "a", Some((index, 4, &data))));
@@ -327,7 +351,7 @@ mod tests {
         read(&mut ledger, [(0, keyed(call(Position(11), "a", None))), (0, early(Position(11)))]);
         ledger.wake(COMMAND);
         assert_eq!(waits.map(|wait| wait.now_or_never().is_some()), [false, true]);
-        assert_eq!(ledger.records(COMMAND).unwrap().look_up(&id()), Lookup::Open);
+        assert_eq!(ledger.records(COMMAND).unwrap().look_up(&id(), CallSpan::Response), Lookup::Open);
     }
 
     #[test]
@@ -355,7 +379,10 @@ mod tests {
         read(&mut ledger, claims[..1].to_vec());
         assert_eq!(ledger.records(COMMAND).unwrap().claim(&id()), claim.as_ref());
         read(&mut ledger, [claims, responses].concat());
-        assert_eq!(ledger.records(Position(12)).unwrap().look_up(&id()), Lookup::Response(data.into()));
+        assert_eq!(
+            ledger.records(Position(12)).unwrap().look_up(&id(), CallSpan::Response),
+            Lookup::Response(data.into())
+        );
         ledger.unpin(Position(12));
         assert!(ledger.records(Position(12)).is_none());
     }

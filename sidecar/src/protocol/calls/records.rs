@@ -17,6 +17,7 @@ use bytes::Bytes;
 use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 
+use super::span::CallSpan;
 use crate::protocol::note::{CallId, CallNote, ResponsePart, StreamStop};
 
 /// Limit on the encoded responses of one command. A replica holds them in memory together.
@@ -52,8 +53,10 @@ pub(crate) struct CommandRecords {
     pub(crate) observed: Position,
     /// Entries after the command were trimmed before they were read.
     pub(crate) is_trimmed: bool,
-    /// Some agent has finished the command. Later calls and aborts are ignored.
+    /// Some agent has finished the command. Later aborts are ignored.
     pub(crate) is_finished: bool,
+    /// Its handler has ended in some agent.
+    pub(crate) has_handler_ended: bool,
     /// Where its response is stopped, or `Some(None)` once an agent has read it to its end.
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
@@ -68,10 +71,18 @@ pub(crate) struct CommandRecords {
 }
 
 impl CommandRecords {
-    pub(crate) fn look_up(&self, id: &CallId) -> Lookup {
+    /// Whether later calls are ignored.
+    pub(crate) fn is_closed(&self, span: CallSpan) -> bool {
+        match span {
+            CallSpan::Response => self.is_finished,
+            CallSpan::Handler => self.has_handler_ended,
+        }
+    }
+
+    pub(crate) fn look_up(&self, id: &CallId, span: CallSpan) -> Lookup {
         match self.responses.get(id) {
             Some(response) => Lookup::Response(response.clone()),
-            None if self.is_finished => Lookup::Finished,
+            None if self.is_closed(span) => Lookup::Finished,
             None => Lookup::Open,
         }
     }
@@ -87,13 +98,18 @@ impl CommandRecords {
     }
 
     /// All responses, once the command can get no more.
-    pub(crate) fn responses(&self) -> Option<Responses> {
-        self.is_finished.then(|| self.responses.clone())
+    pub(crate) fn responses(&self, span: CallSpan) -> Option<Responses> {
+        self.is_closed(span).then(|| self.responses.clone())
     }
 
-    pub(crate) fn add_call(&mut self, CallNote { id, caller, part, .. }: CallNote, entry: &Entry) {
+    pub(crate) fn add_call(
+        &mut self,
+        CallNote { id, caller, part, .. }: CallNote,
+        span: CallSpan,
+        entry: &Entry,
+    ) {
         match part {
-            _ if self.is_finished || self.responses.contains_key(&id) => {}
+            _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
             Some(part) => self.add_part(id, caller, part),
             None => match self.claims.get_mut(&id) {
                 Some(claim)

@@ -6,6 +6,7 @@ use decree_wire::position::Position;
 
 use super::ledger::Ledger;
 use super::records::Lookup;
+use super::span::CallSpan;
 use crate::protocol::note::{CallId, Content, Note};
 
 #[derive(Debug)]
@@ -21,21 +22,22 @@ pub(crate) struct LoggedCall {
 pub(crate) struct Transcript {
     class: String,
     command: Position,
+    span: CallSpan,
     ledger: Ledger,
     /// In the order in which they began.
     pub(crate) calls: Vec<LoggedCall>,
 }
 
 impl Transcript {
-    pub(crate) fn new(class: String, command: Position) -> Self {
+    pub(crate) fn new(class: String, command: Position, span: CallSpan) -> Self {
         let mut ledger = Ledger::default();
         ledger.pin(command);
-        Self { class, command, ledger, calls: Vec::new() }
+        Self { class, command, span, ledger, calls: Vec::new() }
     }
 
     /// Whether the command can make no more calls.
     pub(crate) fn is_finished(&self) -> bool {
-        self.ledger.records(self.command).is_some_and(|records| records.is_finished)
+        self.ledger.records(self.command).is_some_and(|records| records.is_closed(self.span))
     }
 
     /// Takes the next entry after the command.
@@ -45,10 +47,15 @@ impl Transcript {
         }
         self.ledger.observe(entry, &self.class);
         let id = match Note::read(&entry.body, &self.class).map(|note| note.content) {
-            Some(Content::Call(note) | Content::KeyedCall(note)) if note.position == self.command => note.id,
+            Some(Content::Call(note) | Content::KeyedCall(note) | Content::HandlerCall(note))
+                if note.position == self.command =>
+            {
+                note.id
+            }
             _ => return,
         };
-        let response = match self.ledger.records(self.command).map(|records| records.look_up(&id)) {
+        let response = match self.ledger.records(self.command).map(|records| records.look_up(&id, self.span))
+        {
             Some(Lookup::Response(encoded)) => Some((entry.log_time, encoded)),
             _ => None,
         };

@@ -10,6 +10,7 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::protocol::calls::records::Responses;
+use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::{FailedCall, Recording};
 use crate::protocol::note::StreamStop;
 
@@ -44,11 +45,20 @@ pub(crate) trait RecordedCalls: Send + Sync + fmt::Debug {
 
 /// The calls of one command, over all its attempts. Dropping it ends their waits.
 #[async_trait]
-pub(crate) trait DeliveryCalls: Send + Sync {
+pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
     /// Attributes the application's calls to this command, until [`Self::close`].
     fn open(&self);
 
     fn close(&self);
+
+    /// Keeps the calls open after the command's final response, for as long as `handler` runs.
+    fn extend(&self, handler: Arc<dyn RunningHandler>);
+
+    /// When the command last waited for a call. That is now if it still does.
+    fn last_wait(&self) -> Option<Instant>;
+
+    /// A call that has got no recorded response since this was last asked.
+    fn take_missing(&self) -> Option<MissingCall>;
 
     /// Ends an attempt, and prepares for another.
     fn end_attempt(&self, has_responded: bool) -> AttemptCalls;
@@ -57,11 +67,16 @@ pub(crate) trait DeliveryCalls: Send + Sync {
     async fn retried(&self, failure: &FailedCall);
 }
 
+/// A handler that goes on after its response.
+pub(crate) trait RunningHandler: Send + Sync + fmt::Debug {
+    fn has_ended(&self) -> bool;
+}
+
 /// Each method waits until the log has the answer, and returns `None` if that part of the log is gone.
 #[async_trait]
 pub(crate) trait CallRecords: Send + Sync {
     /// All responses of a command that has been applied.
-    async fn responses(&self, command: Position) -> Option<Responses>;
+    async fn responses(&self, command: Position, span: CallSpan) -> Option<Responses>;
 
     /// The status of the command's outcome, if that is an aborted response.
     async fn aborted_status(&self, command: Position) -> Option<Option<u16>>;
@@ -75,7 +90,6 @@ pub(crate) trait CallRecords: Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct AttemptCalls {
     pub(crate) failure: Option<FailedCall>,
-    pub(crate) missing: Option<MissingCall>,
     pub(crate) waited: Duration,
 }
 

@@ -3,10 +3,12 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use decree_wire::attributes::header::COMMAND;
+use decree_wire::position::Position;
 use decree_wire::shown::truncate;
 use http::{HeaderValue, StatusCode};
 
 use super::state::ApiState;
+use crate::protocol::calls::marked_position;
 use crate::server::hop_by_hop;
 use crate::server::problem::Problem;
 
@@ -30,6 +32,12 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
     let calls = state.agent.features().calls.get();
     let command =
         calls.and_then(|calls| calls.command(&destination.name, mark.as_ref().map(HeaderValue::as_bytes)));
+    if command.is_none()
+        && let Some(position) = mark.as_ref().and_then(|mark| marked_position(mark.as_bytes()))
+        && calls.is_some_and(|calls| calls.report_late(&destination.name, position))
+    {
+        return Err(after_handler(&destination.name, position));
+    }
     let requires_mark = |name: &str| {
         calls.is_some_and(|calls| calls.requires_mark(name))
             || state.agent.engine().is_some_and(|engine| engine.replica.log().requires_call_mark(name))
@@ -39,6 +47,15 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
         None if mark.is_none() && requires_mark(&destination.name) => Err(not_marked(&destination.name)),
         None => destination.send(request).await.map_err(|error| destination.problem(&error)),
     }
+}
+
+fn after_handler(upstream: &str, command: Position) -> Problem {
+    let detail = format!(
+        "the handler of the command at position {command} has ended, so its call to upstream {} cannot be recorded; \
+         await the call in the handler",
+        truncate(upstream)
+    );
+    Problem::new(StatusCode::CONFLICT, "call-after-handler", "the call's command has ended", detail)
 }
 
 fn not_marked(upstream: &str) -> Problem {
