@@ -22,16 +22,18 @@ use tokio::time::Instant;
 
 use crate::protocol::note::{Comparison, HistoryRecord};
 use crate::protocol::pacing::{Activity, Report};
-use crate::protocol::vote::Vote;
+use crate::protocol::vote::{CheckContext, Vote};
 
 mod early;
 mod limits;
+pub(crate) mod missing;
 pub(crate) mod recent;
 #[cfg(test)]
 mod tests;
 
 use early::EarlyStatuses;
 use limits::{MAX_COMMANDS, MAX_ITEMS};
+use missing::MissingWrites;
 use recent::RecentResponses;
 
 /// How long the agent that appended the last record collects statuses for the next one.
@@ -40,7 +42,7 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 const TAKEOVER_DELAY: Duration = Duration::from_millis(1400);
 const FIRST_RECORD_DELAY: Duration = Duration::from_millis(400);
 /// The same for an agent that is behind, and may not have seen the record yet, or that is in a minority.
-const LAST_RESORT_DELAY: Duration = Duration::from_secs(10);
+pub(super) const LAST_RESORT_DELAY: Duration = Duration::from_secs(10);
 /// How long after a response to a client a shutdown waits for the record.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -126,14 +128,14 @@ pub(super) struct SharedHistory {
 
 impl SharedHistory {
     /// Queues a vote for the history writer. It replaces a queued vote, unless that would drop a state hash.
-    pub(super) fn announce(&self, position: Position, vote: Vote, asks: bool) {
+    pub(super) fn announce(&self, position: Position, vote: Vote, check: Option<CheckContext>, asks: bool) {
         let mut waiting = self.comparison.lock();
         let asks = asks || waiting.as_ref().is_some_and(|waiting| waiting.asks);
         match waiting.as_mut() {
             Some(waiting) if !vote.has_state() && Vote(waiting.vote.clone()).has_state() => {
                 waiting.asks = asks
             }
-            _ => *waiting = Some(Comparison { position, vote: vote.0, asks }),
+            _ => *waiting = Some(Comparison { position, vote: vote.0, asks, check }),
         }
         self.changed.notify_one();
     }
@@ -181,6 +183,7 @@ pub(super) struct History {
     pub(super) refusals_from: Option<Position>,
     /// The commands for which it has.
     accepted_refusals: Vec<Position>,
+    pub(super) missing: MissingWrites,
 }
 
 impl History {
@@ -265,6 +268,7 @@ impl History {
         }
         self.vote_due = None;
         self.mismatch = None;
+        self.missing = MissingWrites::default();
     }
 
     /// Compares a record from the log with this instance's results. `other` is its agent, unless that is this one.
@@ -315,6 +319,7 @@ impl History {
         self.corrections_due |= command.needs_correction();
         let Applied { position, status: replayed, is_live, .. } = *command;
         if is_live {
+            self.missing.compare(position, replayed, succeeded(recorded));
             None
         } else if succeeded(replayed) {
             self.compare_refusal(position, recorded, replayed)

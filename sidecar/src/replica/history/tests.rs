@@ -165,3 +165,22 @@ async fn a_refusal_must_not_succeed_in_the_same_revision_unless_the_agents_diffe
     let dissent = HistoryRecord { last: Position(5), digest: Some(9), ..HistoryRecord::default() };
     assert_eq!(history.observe(&dissent, Some("c"), 0), [Finding::Withdrawn(Position(4))]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_server_error_for_a_recorded_success_is_a_missing_write_until_a_correction_or_a_reset() {
+    let record = append(&mut instance(&[200, 500, 200, 201], 7, true)).await;
+    let mut full = instance(&[404, 500, 500, 507], 8, true);
+    full.observe(&record, Some("a"), 0);
+    assert!(full.missing.trouble().unwrap().message.contains("500 to the command at position 3"));
+
+    let correction = |position, status| HistoryRecord {
+        corrections: vec![(Position(position), status)],
+        ..HistoryRecord::default()
+    };
+    full.observe(&correction(3, 500), Some("b"), 0);
+    assert!(full.missing.trouble().unwrap().message.contains("507 to the command at position 4"));
+    full.observe(&correction(2, 200), Some("b"), 0);
+    assert!(full.missing.trouble().unwrap().message.contains("position 2"));
+    full.reset_digests();
+    assert_eq!(full.missing.trouble(), None);
+}
