@@ -29,6 +29,7 @@ use crate::telemetry::metrics::Metrics;
 
 mod features;
 pub(crate) mod lag;
+pub(crate) mod log_time;
 pub mod readiness;
 pub mod shutdown;
 pub mod status;
@@ -265,6 +266,9 @@ impl Agent {
         {
             troubles.clear();
         }
+        if let Some(member) = self.member() {
+            member.add_unready(&mut troubles);
+        }
         let ready = troubles.is_empty();
         if self.0.was_ready.swap(ready, Ordering::Relaxed) != ready {
             tracing::info!(ready, why = ?troubles.iter().map(|t| &t.message).collect::<Vec<_>>(), "readiness changed");
@@ -282,6 +286,7 @@ impl Agent {
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
+        troubles.extend(self.0.features.calls.get().and_then(|calls| calls.late_call()));
         if self.engine().is_some_and(|engine| !engine.replica.log().normalizes_calls()) {
             troubles.extend(self.0.features.calls.get().and_then(|calls| calls.level_request()));
         }
@@ -295,6 +300,10 @@ impl Agent {
             troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));
         }
         troubles.extend(self.engine().and_then(|engine| engine.proposer.overload_warning()));
+        troubles.extend(self.engine().and_then(|engine| log_time::trouble(&engine.replica)));
+        if let Some(member) = self.member() {
+            member.add_troubles(&mut troubles);
+        }
         troubles
     }
 

@@ -5,6 +5,8 @@
 //! work on any image and CPU. `sidecar/build.rs` embeds them from `sidecar/hooks/`.
 
 mod java;
+pub(crate) mod table;
+pub(crate) mod warnings;
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -20,6 +22,8 @@ const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/hook_files.rs
 const TOKEN: &str = "token";
 /// The process that holds the application's state, for a sidecar that restarts.
 const WORKER: &str = "worker.json";
+/// See [`table`].
+const HANDLERS: &str = "handlers";
 /// The hook reports here that it was loaded, whichever user the application runs as.
 const STATUS: &str = "status";
 /// The report in [`STATUS`]: empty, or the reason why the hook cannot run.
@@ -52,6 +56,11 @@ pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
         create_directory(&directory.join(&language), 0o755)?;
         replace_file(&directory.join(&language).join(JAVA_JAR), &jar)?;
     }
+    warnings::clear(&directory.join(STATUS));
+    if !directory.join(HANDLERS).try_exists()? {
+        replace_file(&directory.join(HANDLERS), &vec![0; table::FILE_BYTES])?;
+    }
+    fs::set_permissions(directory.join(HANDLERS), Permissions::from_mode(0o666))?;
     if !directory.join(TOKEN).try_exists()? {
         let mut token = [0; 32];
         getrandom::getrandom(&mut token).map_err(|error| io::Error::other(error.to_string()))?;
@@ -121,6 +130,14 @@ impl Installed {
         self.directory.join(WORKER)
     }
 
+    pub(crate) fn table_file(&self) -> PathBuf {
+        self.directory.join(HANDLERS)
+    }
+
+    pub(crate) fn status_directory(&self) -> PathBuf {
+        self.directory.join(STATUS)
+    }
+
     /// Whether a hook that has responded may have failed since. The JVM loads classes on first use, so the Java hook
     /// can meet a library that it does not support at any time.
     pub(crate) fn may_have_failed(&self) -> bool {
@@ -176,8 +193,8 @@ mod tests {
         let mode =
             |path| fs::metadata(run.path().join(DIRECTORY).join(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!(
-            [TOKEN, "python/sitecustomize.py", "python", STATUS].map(mode),
-            [0o644, 0o644, 0o755, 0o777]
+            [TOKEN, "python/sitecustomize.py", "python", STATUS, HANDLERS].map(mode),
+            [0o644, 0o644, 0o755, 0o777, 0o666]
         );
         assert!(!run.path().join("hook/node").exists());
         uninstall(run.path()).unwrap();

@@ -11,6 +11,8 @@
 //! In a class with keys, callers need different commands to finish. They share only the position, and each waits for the
 //! replica by itself.
 //!
+//! A handler can commit after its response, so a read also waits for the handlers of those commands.
+//!
 //! A caller that needs only one write knows its position already, and appends nothing.
 //!
 //! Kafka and Pulsar need the appended entry. A broker that is cut off from its peers can report a stale end of the log,
@@ -20,10 +22,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use decree_wire::attributes::header::COMMAND;
 use decree_wire::control::{Barrier, Control};
 use decree_wire::heartbeat::{State, Trouble};
+use decree_wire::key::Key;
 use decree_wire::position::Position;
 use futures::FutureExt;
+use http::HeaderMap;
 use http::request::Parts;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -31,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::inactive;
 use crate::log::{self, Log, NewEntry};
+use crate::protocol::calls::marked_position;
 use crate::replica::{self, PrefixGuard, Resolution};
 use crate::util::shared_request;
 
@@ -101,6 +107,32 @@ impl Handle {
         .await
     }
 
+    /// Like [`Self::wait`], for a request with these `headers` whose caller then reads the application's state.
+    pub(crate) async fn wait_for_application(
+        &self,
+        headers: &HeaderMap,
+        limit: Duration,
+    ) -> Result<Position, Error> {
+        self.within(limit, async {
+            let position = self.wait(limit).await?;
+            self.wait_for_handlers(position, None, headers).await?;
+            Ok(position)
+        })
+        .await
+    }
+
+    /// A handler that reads waits only for earlier ones. Two handlers could otherwise wait for each other.
+    async fn wait_for_handlers(
+        &self,
+        last: Position,
+        key: Option<Key>,
+        headers: &HeaderMap,
+    ) -> Result<(), Error> {
+        let caller = headers.get(COMMAND).and_then(|mark| marked_position(mark.as_bytes()));
+        let end = caller.map_or(last.next(), |caller| caller.min(last.next()));
+        self.replica.wait_for_effects(Position(0)..end, key).await.map_err(Error::Halted)
+    }
+
     /// Waits until `read` is linearizable. Keep the guard until the application has responded.
     pub(crate) async fn wait_for_read(
         &self,
@@ -117,6 +149,7 @@ impl Handle {
                 }
                 // Settings before the barrier may have changed the rules.
                 if current_key() == Some(key) {
+                    self.wait_for_handlers(position, Some(key), &read.headers).await?;
                     return Ok(None);
                 }
             }
@@ -125,6 +158,7 @@ impl Handle {
             if !is_passed || guard.position() > position {
                 self.wait_until_passed(guard.position()).await?;
             }
+            self.wait_for_handlers(guard.position(), None, &read.headers).await?;
             Ok(Some(guard))
         })
         .await

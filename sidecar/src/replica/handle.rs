@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::heartbeat::{SkipFacts, State, reason};
+use decree_wire::heartbeat::{SkipFacts, State};
 use decree_wire::position::Position;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ use super::status::KeylessCommands;
 use super::status::progress::{ApplicationHealth, Progress};
 
 mod application;
+mod handlers;
 mod history_view;
 pub(crate) mod history_writer;
 pub(crate) mod journal_reader;
@@ -72,7 +73,7 @@ impl Handle {
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
         let supported = self.log().supports_snapshots();
-        let is_intact = !self.state.status.read().findings.has_warning(reason::STATE_CHANGED);
+        let is_intact = !self.state.status.read().findings.has_altered_state;
         let progress = self.state.status.progress();
         let is_healthy =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();

@@ -1,6 +1,7 @@
 //! A background monitor for what changes between deliveries: the application's health, the log's end, the
-//! lag and the held command.
+//! lag, the held command and running handlers.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,9 @@ use decree_wire::position::Position;
 use decree_wire::settings::SUBSCRIPTIONS_LEVEL;
 use tokio::time::Instant;
 
+use super::delivery::report::Reporter;
 use super::diagnosis;
+use super::history::missing::MissingWrites;
 use super::journal::Error;
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
@@ -20,7 +23,9 @@ use super::status::{Checks, LogEnd, Status};
 use crate::app::{App, HealthError};
 use crate::log::Log;
 
+pub(super) mod handlers;
 mod status_search;
+mod volume;
 
 use status_search::StatusSearch;
 
@@ -35,19 +40,34 @@ pub(super) struct Monitor {
     pub(super) class: String,
     pub(super) app: Arc<dyn App>,
     pub(super) checks: Writer<Checks>,
+    pub(super) report: Reporter,
+    /// The root of the application's snapshot volume.
+    pub(super) volume: Option<PathBuf>,
 }
 
 impl Monitor {
-    /// Runs until dropped, on the apply loop's task.
-    pub(super) async fn run(self, log: Arc<dyn Log>, end: Writer<LogEnd>) {
-        let Self { state, app, checks, .. } = &self;
+    /// Runs until it is dropped or the journal fails, on the apply loop's task.
+    pub(super) async fn run(self, log: Arc<dyn Log>, end: Writer<LogEnd>) -> Result<(), Error> {
+        tokio::select! {
+            biased;
+            failed = self.check_regularly(log, end) => failed,
+            never = handlers::watch(&self.state, &*self.app, &self.report) => match never {},
+        }
+    }
+
+    async fn check_regularly(&self, log: Arc<dyn Log>, end: Writer<LogEnd>) -> Result<(), Error> {
+        let Self { state, app, checks, .. } = self;
+        let mut saved = state.journal.missing_writes(state.recorded().life.as_ref())?;
+        state.history.write().missing = saved.clone();
         let mut search = None;
         loop {
             Box::pin(self.check_skip(&*log, &mut search)).await;
             let started = Instant::now();
+            let had_handler = self.has_working_handler();
             let health = app.healthy().await.inspect(|()| state.traffic.track().responded());
             let is_busy = state.status.read().delivery.worked_since(started)
-                || state.traffic.responded_since(started, app.overdue_after());
+                || state.traffic.responded_since(started, app.overdue_after())
+                || had_handler;
             let is_contested = state.worker.get().is_some_and(Worker::is_contested);
             checks.update(|checks| match health {
                 // The application may serve one request at a time, so a timeout while it is busy means nothing.
@@ -55,7 +75,8 @@ impl Monitor {
                 Ok(()) if is_contested => checks.health = Some(Err(diagnosis::several_workers())),
                 health => checks.health = Some(health.map_err(|unhealthy| diagnosis::unhealthy(&unhealthy))),
             });
-            self.check_workers();
+            self.save_missing_writes(&mut saved)?;
+            self.update_warnings();
             let is_stale = end.lock().reported_at.is_some_and(|at| at.elapsed() >= HEAD_REFRESH_AFTER);
             if is_stale && let Ok(head) = log.head().await {
                 end.update(|end| end.set(head));
@@ -64,17 +85,42 @@ impl Monitor {
         }
     }
 
-    /// Warns for as long as several workers share the snapshot volume.
-    fn check_workers(&self) {
-        let is_shared = self.state.worker.get().is_some_and(Worker::shares_volume);
-        if is_shared == self.checks.lock().workers.is_some() {
+    /// A server with one thread responds to nothing until its handler has ended.
+    fn has_working_handler(&self) -> bool {
+        let limit = self.app.overdue_after();
+        self.state.worker.get().is_some_and(|worker| {
+            worker.lingering.lock().find(|handler| !handler.is_overdue(limit)).is_some()
+        })
+    }
+
+    fn update_warnings(&self) {
+        let worker = self.state.worker.get();
+        let missing_write = self.state.history.read().missing.trouble();
+        let found = [
+            missing_write,
+            worker.is_some_and(Worker::shares_volume).then(diagnosis::workers_share_volume),
+            worker.and_then(Worker::hook_warning),
+            self.volume.as_deref().and_then(volume::warning),
+        ];
+        let warnings: Vec<_> = found.into_iter().flatten().collect();
+        let before = self.checks.lock().warnings.clone();
+        if warnings == before {
             return;
         }
-        let warning = is_shared.then(diagnosis::workers_share_volume);
-        if let Some(warning) = &warning {
+        for warning in warnings.iter().filter(|warning| !before.contains(warning)) {
             tracing::warn!(reason = warning.reason, "{}", warning.message);
         }
-        self.checks.update(|checks| checks.workers = warning);
+        self.checks.update(|checks| checks.warnings = warnings);
+    }
+
+    /// Stores the missing writes, if they differ from the `saved` ones.
+    fn save_missing_writes(&self, saved: &mut MissingWrites) -> Result<(), Error> {
+        let missing = self.state.history.read().missing.clone();
+        if missing != *saved {
+            self.state.journal.save_missing_writes(self.state.recorded().life, missing.clone())?;
+            *saved = missing;
+        }
+        Ok(())
     }
 
     /// Reports on the command that is held, or else blocks the replica.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::document::skips::Skips;
-use decree_wire::hook::GENERATOR_5;
+use decree_wire::hook::Capability;
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -20,7 +20,9 @@ use crate::app::HealthError;
 use crate::app::instance::verdict::{Observation, RecordedState};
 use crate::app::instance::{InstanceDetector, InstanceId};
 
+pub(crate) mod closing;
 pub(crate) mod handlers;
+pub(crate) mod lingering;
 pub(crate) mod read_gate;
 pub(crate) mod traffic;
 pub(crate) mod worker;
@@ -81,8 +83,13 @@ impl ReplicaState {
     pub(super) fn recorded(&self) -> RecordedState {
         let mut recorded = self.status.read().delivery.recorded.clone();
         let instance = recorded.life.as_ref().or(recorded.begun.as_ref().map(|pending| &pending.life));
-        if self.worker.get().zip(instance).is_some_and(|(worker, instance)| worker.has_lost(instance)) {
-            recorded.lost.get_or_insert_with(|| diagnosis::WORKER_REPLACED.into());
+        if let Some((worker, instance)) = self.worker.get().zip(instance)
+            && recorded.lost.is_none()
+        {
+            recorded.lost = match worker.has_lost(instance) {
+                true => Some(diagnosis::WORKER_REPLACED.into()),
+                false => worker.lingering.lock().lost.clone(),
+            };
         }
         recorded
     }
@@ -92,7 +99,8 @@ impl ReplicaState {
         let worker = self.worker.get()?;
         let settings = self.status.read().log.settings.clone();
         let hook = settings.as_ref().and_then(|settings| settings.class.extensions.deterministic.as_ref());
-        (hook.is_some_and(|hook| hook.generator >= GENERATOR_5) || worker.is_bound()).then_some(worker)
+        (hook.is_some_and(|hook| Capability::Handlers.is_in(hook.generator)) || worker.is_bound())
+            .then_some(worker)
     }
 
     /// Finds out what serves the requests of `instance`.

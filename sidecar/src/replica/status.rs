@@ -46,8 +46,8 @@ pub(crate) struct Status {
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     pub(crate) health: Option<Result<(), Trouble>>,
-    /// The warning that several workers share the snapshot volume.
-    pub(crate) workers: Option<Trouble>,
+    /// The warnings that last for as long as their causes.
+    pub(crate) warnings: Vec<Trouble>,
     pub(crate) withheld: Option<Withheld>,
     pub(crate) skip: SkipFacts,
 }
@@ -131,7 +131,7 @@ impl Status {
             shared: matches!(halts.halted, Some(Halted::Shared(_))) && findings.contradiction.is_none(),
             trouble: trouble.cloned().or_else(|| rebuild.as_ref().map(diagnosis::rebuilding)),
             suspicion: findings.suspicion.clone(),
-            warnings: checks.workers.iter().chain(&findings.warnings).cloned().collect(),
+            warnings: checks.warnings.iter().chain(&findings.warnings).cloned().collect(),
             unknown: unknown.cloned(),
             calls_for: halts.unknown.as_ref().and_then(|(_, calls_for)| *calls_for),
             in_doubt: unknown.and(delivery.recorded.begun.as_ref()).map(|pending| pending.position),

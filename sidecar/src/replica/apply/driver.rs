@@ -77,7 +77,7 @@ impl<'a> Driver<'a> {
         let mut entries = entries.into_iter().peekable();
         loop {
             self.update_limit();
-            while let Some(stored) = entries.next_if(|stored| self.core.can_append(stored.entry.position)) {
+            while let Some(stored) = entries.next_if(|stored| self.can_append(stored.entry.position)) {
                 self.append(stored)?;
             }
             let waiting = entries.peek().map(|stored| stored.entry.position);
@@ -87,7 +87,7 @@ impl<'a> Driver<'a> {
                 match waiting {
                     _ if self.running.is_empty() => {}
                     None => return Ok(()),
-                    Some(next) if self.core.can_append(next) => {}
+                    Some(next) if self.can_append(next) => {}
                     Some(_) => {
                         self.wait_for_lanes().await;
                         self.advance_overlap(true).await?;
@@ -97,9 +97,8 @@ impl<'a> Driver<'a> {
             }
             self.core.check_limit(waiting).map_err(|stop| self.halt_for(stop))?;
             let Some(next) = self.core.peek() else {
-                if waiting.is_none() {
-                    return Ok(());
-                }
+                let Some(waiting) = waiting else { return Ok(()) };
+                Box::pin(self.check_replayed_state(waiting)).await?;
                 continue;
             };
             if self.stop.is_cancelled() {

@@ -19,8 +19,6 @@ const DELAYS: ExponentialBuilder = ExponentialBuilder::new()
     .without_max_times();
 
 /// Returns once the handlers of all commands have ended. No command may be in flight.
-///
-/// If several workers share a volume, this covers only the one that receives the probe.
 pub(crate) async fn wait_for_handlers(
     context: &Context,
     dispatcher: &mut Dispatcher,
@@ -35,7 +33,11 @@ pub(crate) async fn wait_for_handlers(
     loop {
         // A server with one thread responds only once its handler has ended.
         let probe_limit = if occasion == Occasion::Idle { PROBE_TIMEOUT } else { limit };
-        let Some(running) = probe(context, dispatcher, worker, probe_limit).await? else {
+        let running = match lingering(context, dispatcher, worker)? {
+            Some(running) => Some(running),
+            None => probe(context, dispatcher, worker, probe_limit).await?,
+        };
+        let Some(running) = running else {
             worker.handlers.lock().have_ended = true;
             return Ok(());
         };
@@ -44,6 +46,11 @@ pub(crate) async fn wait_for_handlers(
         }
         tokio::time::sleep(delays.next().unwrap_or(MAX_DELAY)).await;
     }
+}
+
+/// Whether a handler can still make recorded calls, which a snapshot of commands must include.
+pub(crate) fn has_open_calls(context: &Context) -> bool {
+    context.state.worker.get().is_some_and(|worker| worker.lingering.lock().calling().next().is_some())
 }
 
 /// Probes an idle application now and then, so that a replaced worker is rebuilt before a request finds it.
@@ -64,6 +71,25 @@ struct Running {
     is_overdue: bool,
 }
 
+/// Returns a handler that is running in any worker. The table lacks a snapshot's load, and the handlers of an older hook.
+fn lingering(context: &Context, dispatcher: &Dispatcher, worker: &Worker) -> Result<Option<Running>, String> {
+    let running = {
+        let mut lingering = worker.lingering.lock();
+        lingering.reap();
+        if let Some(why) = &lingering.lost {
+            return Err(why.clone());
+        }
+        lingering.handlers().first().map(|handler| Running {
+            label: handler.record.label.clone(),
+            is_overdue: handler.is_overdue(dispatcher.overdue_after()),
+        })
+    };
+    if running.is_some() && !context.is_instance_known() {
+        return Err("the application restarted".into());
+    }
+    Ok(running)
+}
+
 /// Returns a handler that is running, and reports one that is overdue.
 async fn probe(
     context: &Context,
@@ -81,11 +107,8 @@ async fn probe(
         Ok(Serving::Replaced) => return Err(diagnosis::WORKER_REPLACED.into()),
         Err(unhealthy) => return Err(unhealthy.message()),
     };
-    let overdue = {
-        let mut handlers = worker.handlers.lock();
-        handlers.retain(&running);
-        handlers.overdue(&running, dispatcher.overdue_after())
-    };
+    worker.handlers.lock().retain(&running);
+    let overdue = worker.overdue(&running, dispatcher.overdue_after());
     if let Some(label) = overdue.first() {
         dispatcher.report.handler_overdue(label, dispatcher.overdue_after());
         return Ok(Some(Running { label: (*label).to_owned(), is_overdue: true }));

@@ -12,7 +12,9 @@ use crate::app::classify::Disposition;
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::Observation;
 use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
+use crate::hook::table::Slot;
 use crate::protocol::calls::Recording;
+use crate::protocol::calls::span::CallSpan;
 use crate::replica::core::policy::{Attempt, RetryPolicy};
 use crate::replica::diagnosis;
 use crate::replica::halt::Halt;
@@ -36,6 +38,12 @@ pub(super) struct PendingCommand<'a> {
     pub(super) key: Option<Key>,
     /// The next attempt does not wait for the handlers of earlier commands, because they are overdue.
     pub(super) releases_handlers: bool,
+    /// The next attempt waits for them in the sidecar, because the hook cannot hold it.
+    pub(super) awaits_handlers: bool,
+    /// The last attempt was only for the worker that runs such a handler.
+    pub(super) follows_handler: bool,
+    /// Where the hook marks the next attempt's handler.
+    pub(super) slot: Option<Slot>,
     has_swapped_credentials: bool,
 }
 
@@ -46,6 +54,11 @@ impl PendingCommand<'_> {
 
     pub(super) fn is_from_snapshot(&self) -> bool {
         self.recording.stored.is_some()
+    }
+
+    /// Whether it has recorded calls that last until its handler ends.
+    pub(super) fn has_handler_calls(&self) -> bool {
+        self.calls.is_some() && self.recording.span == CallSpan::Handler
     }
 
     pub(super) fn intent(&self, attempt: u32, instance: InstanceId) -> DeliveryIntent {
@@ -66,6 +79,8 @@ impl Lane {
         policy: RetryPolicy<'a>,
         recording: Recording<'a>,
     ) -> PendingCommand<'a> {
+        let span = CallSpan::of_command(delivery.command);
+        let recording = Recording { span, is_detached: policy.is_detached, ..recording };
         PendingCommand {
             delivery,
             policy,
@@ -75,6 +90,9 @@ impl Lane {
             refused_since: None,
             key: None,
             releases_handlers: false,
+            awaits_handlers: false,
+            follows_handler: false,
+            slot: None,
             has_swapped_credentials: false,
         }
     }
@@ -89,10 +107,13 @@ impl Lane {
         if let Some(calls) = &command.calls {
             calls.open();
         }
-        self.guard(command, instance);
+        let label = self.guard(command, instance);
         let (mut response, is_rejected_batch) =
-            self.await_response(command.position(), self.send(command.delivery)).await;
-        if let Some(calls) = &command.calls {
+            self.await_response(command.position(), command.key, self.send(command.delivery)).await;
+        let may_call_later = command.has_handler_calls() && command.slot.is_some();
+        if let Some(calls) = &command.calls
+            && !may_call_later
+        {
             calls.close();
         }
         if command.policy.is_detached {
@@ -113,9 +134,15 @@ impl Lane {
                 response = Err(DeliveryError::Lost(why));
             }
         }
-        let calls = self.end_calls(command, response.is_ok())?;
         let is_credential_race =
             matches!(response, Ok(Outcome { status: 401, .. })) && self.is_credential_race(command, instance);
+        let status = response.as_ref().map(|outcome| outcome.status);
+        let is_final =
+            command.policy.classify(self.mode, status, took) == Disposition::Outcome && !is_credential_race;
+        // A wrong outcome must not be recorded while its handler goes on.
+        self.check_calls(command)?;
+        self.track_handler(command, &label, status.ok(), is_final);
+        let calls = self.end_calls(command, response.is_ok())?;
         let took = calls.unexplained(took);
         Ok(Attempt { response, took, failed_call: calls.failure, is_rejected_batch, is_credential_race })
     }
@@ -145,23 +172,28 @@ impl Lane {
         calls.is_abort_final(command.position(), status, command.recording, &has_survived).await
     }
 
-    /// Ends the calls of an attempt, and reports those that got no recorded response.
+    /// Ends the calls of an attempt, unless its handler has taken them over.
     fn end_calls(&self, command: &PendingCommand<'_>, has_responded: bool) -> Result<AttemptCalls, Halt> {
         let Some(calls) = &command.calls else { return Ok(AttemptCalls::default()) };
-        let ended = calls.end_attempt(has_responded);
-        match &ended.missing {
+        calls.close();
+        self.check_calls(command)?;
+        Ok(calls.end_attempt(has_responded))
+    }
+
+    /// Reports a call that got no recorded response.
+    fn check_calls(&self, command: &PendingCommand<'_>) -> Result<(), Halt> {
+        match command.calls.as_ref().and_then(|calls| calls.take_missing()) {
             Some(MissingCall::Trimmed) => {
                 self.report.clear_in_flight();
                 return Err(self.report.invalidate_state(diagnosis::CALL_TRIMMED));
             }
             Some(MissingCall::NotRecorded { upstream }) => {
-                let suspicion =
-                    diagnosis::call_not_recorded(command.position(), command.delivery.command, upstream);
-                self.report.findings.update(|findings| findings.suspect(suspicion));
+                let request = diagnosis::describe(command.delivery.command);
+                self.report.call_not_recorded(command.position(), &request, &upstream);
             }
             None => {}
         }
-        Ok(ended)
+        Ok(())
     }
 
     /// Whether a 401 may be caused by a credential rotation.

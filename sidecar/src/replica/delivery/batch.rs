@@ -40,7 +40,7 @@ impl Dispatcher {
         self.report.set_in_flight(position..=last.place.position);
         self.state.journal.begin_delivery(&intent)?;
         let sent = self.serial.start_working();
-        let response = self.serial.await_response(position, self.serial.app.deliver_batch(batch)).await;
+        let response = self.serial.await_response(position, None, self.serial.app.deliver_batch(batch)).await;
         let took = sent.elapsed();
         self.report.set_working(false);
         if let Ok(BatchResponse::Rejected(Outcome { status: 413, .. })) = response {

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use decree_wire::attributes::name;
-use decree_wire::hook::{GENERATOR_5, decode_entropy};
+use decree_wire::hook::Capability;
 use tokio_util::sync::CancellationToken;
 
 use super::attempt::PendingCommand;
@@ -14,8 +13,11 @@ use super::lane::Lane;
 use crate::app::http::hook::PROBE_TIMEOUT;
 use crate::app::http::hook::report::Refusal;
 use crate::app::instance::InstanceId;
+use crate::hook::table::Slot;
+use crate::protocol::calls::span;
 use crate::replica::diagnosis;
 use crate::replica::halt::{Halt, sleep_or_stop};
+use crate::replica::state::handlers::key_field;
 use crate::replica::state::worker::{Serving, Worker};
 use crate::replica::status::Problem;
 
@@ -26,18 +28,25 @@ const RESEND_DELAY: Duration = Duration::from_millis(2);
 
 impl Lane {
     fn worker_for(&self, command: &PendingCommand<'_>) -> Option<&Worker> {
-        let worker = self.state.worker.get()?;
-        let (generator, _) = decode_entropy(command.delivery.command.extensions.get(name::ENTROPY)?)?;
-        (generator >= GENERATOR_5).then_some(worker)
+        let (worker, generator) = self.hook_for(command)?;
+        Capability::Handlers.is_in(generator).then_some(worker)
+    }
+
+    /// The worker and the command's generator.
+    fn hook_for(&self, command: &PendingCommand<'_>) -> Option<(&Worker, u32)> {
+        Some((self.state.worker.get()?, span::generator(command.delivery.command)?))
     }
 
     /// Connects to an instance whose worker process may receive `command`, if there is one yet.
     pub(super) async fn connect_for(
         &mut self,
-        command: &PendingCommand<'_>,
+        command: &mut PendingCommand<'_>,
         stop: &CancellationToken,
     ) -> Result<Option<InstanceId>, Halt> {
         let Some(instance) = self.connect(stop).await? else { return Ok(None) };
+        if !self.make_room(command)? {
+            return Ok(None);
+        }
         if self.worker_for(command).is_none_or(|worker| worker.is_verified(&instance)) {
             return Ok(Some(instance));
         }
@@ -67,19 +76,86 @@ impl Lane {
         Ok(None)
     }
 
-    /// Tells the hook what to check in the next attempt.
-    pub(super) fn guard(&self, command: &mut PendingCommand<'_>, instance: &InstanceId) {
-        let Some(worker) = self.worker_for(command) else { return };
+    /// Reserves a slot for the command's handler. Returns `false` if it must first wait for earlier handlers.
+    fn make_room(&self, command: &mut PendingCommand<'_>) -> Result<bool, Halt> {
+        let Some(worker) = self.worker_for(command) else { return Ok(true) };
+        let limit = self.app.overdue_after();
+        let lost = worker.lingering.lock().lost.clone();
+        if let Some(why) = lost {
+            return Err(self.report.invalidate_state(why));
+        }
+        command.awaits_handlers =
+            command.awaits_handlers && worker.blocking_process(command.key, limit).is_some();
+        if command.slot.is_none() && !command.policy.is_detached {
+            let Ok(slot) = worker.lingering.lock().reserve(limit) else { return Ok(false) };
+            command.slot = slot;
+        }
+        Ok(!command.awaits_handlers)
+    }
+
+    /// Tells the hook what to check in the next attempt. Returns the label of its handler.
+    pub(super) fn guard(&self, command: &mut PendingCommand<'_>, instance: &InstanceId) -> String {
+        if let Some((worker, generator)) = self.hook_for(command) {
+            worker.clock().start(generator, command.delivery.place.log_time);
+        }
+        let Some(worker) = self.worker_for(command) else { return String::new() };
+        let position = command.position();
+        let offset = command.slot.as_ref().map(Slot::offset);
         let label = match command.policy.is_detached {
             true => "-".into(),
-            false => worker
-                .handlers
-                .lock()
-                .begin(command.position(), &diagnosis::describe(command.delivery.command)),
+            false => {
+                worker.handlers.lock().begin(position, &diagnosis::describe(command.delivery.command), offset)
+            }
         };
-        let key = command.key.map_or_else(|| "*".into(), |key| key.to_string());
+        let key = key_field(command.key);
         let wait = if std::mem::take(&mut command.releases_handlers) { "release" } else { HOLD_MS };
-        worker.guard(instance, command.position(), &format!("{label} {key} {wait}"));
+        let fields = format!("{label} {key} {wait}");
+        // On a volume, another worker would accept the command, although it knows nothing of the earlier handler.
+        let blocking = match worker.has_volume() {
+            true => worker.blocking_process(command.key, self.app.overdue_after()),
+            false => None,
+        };
+        command.follows_handler = blocking.is_some();
+        match blocking {
+            Some(process) => worker.guard_for(&process, position, &fields),
+            None => worker.guard(instance, position, &fields),
+        }
+        label
+    }
+
+    /// Keeps track of a handler that outlasts its attempt. If the response `is_final`, it takes over the command's calls.
+    pub(super) fn track_handler(
+        &self,
+        command: &mut PendingCommand<'_>,
+        label: &str,
+        status: Option<u16>,
+        is_final: bool,
+    ) {
+        let Some((worker, generator)) = self.hook_for(command) else { return };
+        if status.is_some() {
+            worker.clock().set(generator, command.delivery.place.log_time);
+        }
+        let has_calls = command.has_handler_calls();
+        if has_calls && is_final && status >= Some(500) {
+            worker.lingering.lock().closing.fail(command.position());
+        }
+        let slot = command.slot.take();
+        let record = slot.as_ref().and_then(Slot::running).filter(|record| record.label == label);
+        match slot.zip(record) {
+            // The rules for a delivery in doubt apply instead.
+            Some((slot, _)) if status.is_none() => slot.close(),
+            Some((slot, record)) => {
+                // The late calls of a rejected attempt must not count as those of the next.
+                command.awaits_handlers = has_calls;
+                let calls = if has_calls && is_final { command.calls.take() } else { None };
+                worker.lingering.lock().add(command.position(), slot, record, calls);
+                worker.handler_lingers.notify_one();
+            }
+            None if has_calls && is_final => {
+                worker.lingering.lock().closing.end(command.position(), Duration::ZERO)
+            }
+            None => {}
+        }
     }
 
     /// Prepares the next attempt at a command that the hook has refused.
@@ -90,10 +166,11 @@ impl Lane {
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
         match (refusal, self.state.worker.get()) {
+            (Refusal::OtherProcess(_), _) if command.follows_handler => command.awaits_handlers = true,
             (Refusal::OtherProcess(process), Some(worker)) => worker.note_refusal(process),
             (Refusal::Handlers(blocking), Some(worker)) => {
                 let limit = self.app.overdue_after();
-                let overdue = worker.handlers.lock().overdue(&blocking, limit);
+                let overdue = worker.overdue(&blocking, limit);
                 if let Some(label) = overdue.first() {
                     self.report.handler_overdue(label, limit);
                 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::key::Key;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -97,7 +98,12 @@ impl Lane {
     }
 
     /// Waits for the response while the connection stays open, and reports the delivery once it is overdue.
-    pub(super) async fn await_response<T>(&self, position: Position, pending: impl Future<Output = T>) -> T {
+    pub(super) async fn await_response<T>(
+        &self,
+        position: Position,
+        key: Option<Key>,
+        pending: impl Future<Output = T>,
+    ) -> T {
         let overdue_after = self.app.overdue_after();
         tokio::pin!(pending);
         let mut since = Some(Instant::now());
@@ -106,11 +112,8 @@ impl Lane {
                 return response;
             }
             // The application is not late while it waits for a recorded call.
-            since = self
-                .calls
-                .as_ref()
-                .and_then(|calls| calls.last_wait(Some(position)))
-                .filter(|wait| *wait > start);
+            let own_wait = self.calls.as_ref().and_then(|calls| calls.last_wait(Some(position)));
+            since = own_wait.max(self.last_wait_of_handlers(key)).filter(|wait| *wait > start);
         }
         let overdue = diagnosis::overdue(position, overdue_after);
         self.report.set_problem(Some(Problem::Overdue(overdue)));
@@ -123,6 +126,17 @@ impl Lane {
             response = pending => response,
             never = explain => never,
         }
+    }
+
+    /// When an earlier handler that blocks `key` last waited for a recorded call.
+    fn last_wait_of_handlers(&self, key: Option<Key>) -> Option<Instant> {
+        let key = handlers::key_field(key);
+        let lingering = self.state.worker.get()?.lingering.lock();
+        lingering
+            .calling()
+            .filter(|handler| handler.blocks(&key))
+            .filter_map(|handler| handler.last_wait())
+            .max()
     }
 
     /// Many servers read a connection's next request only once the previous handler has ended, so the hook cannot let

@@ -79,6 +79,11 @@ impl Reporter {
         self.status.lock().in_flight = None;
     }
 
+    pub(crate) fn call_not_recorded(&self, position: Position, request: &str, upstream: &str) {
+        let suspicion = diagnosis::call_not_recorded(position, request, upstream);
+        self.findings.update(|findings| findings.suspect(suspicion));
+    }
+
     pub(crate) fn handler_overdue(&self, label: &str, after: Duration) {
         let warning = diagnosis::handler_overdue(&handlers::describe(label), after);
         self.findings.update(|findings| findings.warn(warning));

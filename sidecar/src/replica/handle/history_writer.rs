@@ -1,4 +1,4 @@
-//! Appends the history records, votes and pacing reports that are due.
+//! Appends the history records, votes, pacing reports and ends of handlers that are due.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use tokio::time::sleep;
 use super::Handle;
 use crate::log::Log;
 use crate::protocol::note::{Content, Note};
-use crate::replica::history::Schedule;
+use crate::replica::history::{LAST_RESORT_DELAY, Schedule};
+use crate::replica::state::closing::CONFIRM_DELAY;
 use crate::util::ambient::random_id;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,7 +34,7 @@ impl HistoryWriter<'_> {
         let state = self.replica.state();
         let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
         loop {
-            while state.history.is_idle() {
+            while state.history.is_idle() && !self.has_calls_to_close() {
                 state.history.changed.notified().await;
             }
             sleep(POLL_INTERVAL).await;
@@ -52,15 +53,43 @@ impl HistoryWriter<'_> {
             let is_outvoted = state.status.read().findings.is_outvoted;
             let schedule =
                 Schedule { jitter, is_last_resort: is_behind, is_outvoted, is_draining: is_draining() };
-            let Some(mut record) = is_following.then(|| state.history.read().due(schedule)).flatten() else {
+            if !is_following {
                 continue;
-            };
+            }
+            let due = state.history.read().due(schedule);
+            self.close_calls(schedule, due.is_some()).await;
+            let Some(mut record) = due else { continue };
             let settings = self.replica.log().settings();
             record.skips =
                 settings.map_or(0, |settings| settings.skips_up_to(&state.skips.borrow(), record.last));
             if self.append(Content::History(record.clone())).await {
                 state.history.write().appended(&record);
             }
+        }
+    }
+
+    fn has_calls_to_close(&self) -> bool {
+        self.replica.state().worker.get().is_some_and(|worker| !worker.lingering.lock().closing.is_idle())
+    }
+
+    /// Appends which handlers have ended. That precedes a history record, because a shutdown waits only for the record.
+    async fn close_calls(&self, schedule: Schedule, precedes_record: bool) {
+        let Some(worker) = self.replica.state().worker.get() else { return };
+        // A wrong state can end a handler early, which must not cut off the calls of the others.
+        if schedule.is_outvoted || self.replica.state().history.read().missing.trouble().is_some() {
+            return;
+        }
+        let delay = if precedes_record {
+            Duration::ZERO
+        } else if schedule.is_last_resort {
+            LAST_RESORT_DELAY
+        } else {
+            CONFIRM_DELAY + schedule.jitter
+        };
+        let next = self.replica.with_progress(|progress| progress.next);
+        let Some(ended) = worker.lingering.lock().due_note(next, delay, schedule.is_draining) else { return };
+        if self.append(Content::HandlersEnded(ended.clone())).await {
+            worker.lingering.lock().closing.observe(&ended);
         }
     }
 

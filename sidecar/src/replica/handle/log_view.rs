@@ -23,6 +23,12 @@ impl LogView<'_> {
         self.state.status.read().log.settings.clone()
     }
 
+    /// Log time at the replica's position, or 0 before the first entry.
+    pub(crate) fn time(&self) -> i64 {
+        let index = Arc::clone(&self.state.status.read().log.index);
+        index.lock().latest().map_or(0, |latest| latest.state.log_time)
+    }
+
     /// Whether the replica has found any of the log's settings.
     pub(crate) fn has_settings(&self) -> bool {
         self.settings().is_some()

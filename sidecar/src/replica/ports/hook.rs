@@ -10,6 +10,7 @@ use decree_wire::position::Position;
 
 use crate::app::HealthError;
 use crate::app::http::HttpApp;
+use crate::app::http::hook::clock::ReplayClock;
 use crate::app::http::hook::report::Report;
 
 #[derive(Debug)]
@@ -17,6 +18,10 @@ pub(crate) struct HookAccess {
     pub(crate) hook: Arc<dyn Hook>,
     /// A file that lasts as long as the pod.
     pub(crate) file: PathBuf,
+    /// The file of the [handler table](crate::hook::table), and the directory of the hook's warnings.
+    pub(crate) table: PathBuf,
+    pub(crate) status: PathBuf,
+    pub(crate) clock: Arc<ReplayClock>,
     /// The state is in a snapshot volume, so it outlives a worker process.
     pub(crate) has_volume: bool,
 }

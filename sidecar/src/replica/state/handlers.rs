@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use decree_wire::key::Key;
 use decree_wire::position::Position;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use tokio::time::Instant;
 
+/// The key of a command that conflicts with every other.
+pub(crate) const ANY_KEY: &str = "*";
 /// A hook lists up to 16 labels in one header.
 const MAX_LABEL_BYTES: usize = 160;
 const MAX_RUNNING: usize = 1024;
@@ -26,11 +29,12 @@ pub(crate) struct Handlers {
 }
 
 impl Handlers {
-    /// The label for the handler of a command that is about to be delivered.
-    pub(crate) fn begin(&mut self, position: Position, request: &str) -> String {
+    /// The label for the handler of a command that is about to be delivered. `offset` is that of its slot.
+    pub(crate) fn begin(&mut self, position: Position, request: &str, offset: Option<u64>) -> String {
         self.count += 1;
         self.have_ended = false;
-        let mut label = format!("{}:{position}:{}", self.count, utf8_percent_encode(request, ESCAPED));
+        let slot = offset.map(|offset| format!("{offset}.")).unwrap_or_default();
+        let mut label = format!("{slot}{}:{position}:{}", self.count, utf8_percent_encode(request, ESCAPED));
         label.truncate(MAX_LABEL_BYTES);
         label
     }
@@ -51,6 +55,13 @@ impl Handlers {
         overdue
     }
 
+    /// Counts a handler's time only from `since`.
+    pub(crate) fn postpone(&mut self, label: &str, since: Instant) {
+        if let Some(seen) = self.running.get_mut(label) {
+            *seen = since.max(*seen);
+        }
+    }
+
     pub(crate) fn note_overdue(&mut self) {
         self.overdue_at = Some(Instant::now());
     }
@@ -66,20 +77,24 @@ impl Handlers {
     }
 }
 
+/// A command's key as the hook gets it.
+pub(crate) fn key_field(key: Option<Key>) -> String {
+    key.map_or_else(|| ANY_KEY.into(), |key| key.to_string())
+}
+
 pub(crate) fn position(label: &str) -> Option<Position> {
     label.split(':').nth(1)?.parse().ok().map(Position)
 }
 
+/// The method and path in a label.
+pub(crate) fn request(label: &str) -> Option<String> {
+    Some(percent_decode_str(label.splitn(3, ':').nth(2)?).decode_utf8_lossy().into_owned())
+}
+
 /// What the handler with this label handles, as in "the handler of ...".
 pub(crate) fn describe(label: &str) -> String {
-    let mut fields = label.splitn(3, ':').skip(1);
-    match fields.next().zip(fields.next()) {
-        Some((position, request)) => {
-            format!(
-                "the command at position {position} ({})",
-                percent_decode_str(request).decode_utf8_lossy()
-            )
-        }
+    match position(label).zip(request(label)) {
+        Some((position, request)) => format!("the command at position {position} ({request})"),
         None => "the request that loaded a snapshot".into(),
     }
 }
@@ -92,8 +107,8 @@ mod tests {
     async fn a_handler_is_overdue_from_when_it_was_first_seen() {
         let limit = Duration::from_secs(30);
         let mut handlers = Handlers::default();
-        let [first, retry] = [(); 2].map(|()| handlers.begin(Position(7), "POST /a b:é"));
-        assert!(first.is_ascii() && !first.contains(' '));
+        let [first, retry] = [(); 2].map(|()| handlers.begin(Position(7), "POST /a b:é", Some(257)));
+        assert!(first.starts_with("257.") && first.is_ascii() && !first.contains(' '));
         assert_eq!(describe(&first), "the command at position 7 (POST /a b:é)");
         assert!(handlers.overdue(std::slice::from_ref(&first), limit).is_empty());
         tokio::time::advance(limit).await;

@@ -11,17 +11,25 @@
 use std::fs;
 use std::time::Duration;
 
+use decree_wire::heartbeat::Trouble;
+use decree_wire::key::Key;
 use decree_wire::position::Position;
+use decree_wire::settings::ClassSettings;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::handlers::Handlers;
+use super::handlers::{Handlers, key_field};
+use super::lingering::Lingering;
 use crate::app::HealthError;
 use crate::app::http::hook::PROBE_TIMEOUT;
+use crate::app::http::hook::clock::ReplayClock;
 use crate::app::http::hook::report::Report;
 use crate::app::instance::InstanceId;
+use crate::hook::table::Table;
+use crate::hook::warnings;
 use crate::replica::ports::hook::HookAccess;
 
 /// The probes with which a new worker is told from one of several.
@@ -73,16 +81,75 @@ pub(crate) struct Worker {
     access: HookAccess,
     known: Mutex<Known>,
     pub(crate) handlers: Mutex<Handlers>,
+    pub(crate) lingering: Mutex<Lingering>,
+    /// Signals a new lingering handler.
+    pub(crate) handler_lingers: Notify,
 }
 
 impl Worker {
     pub(crate) fn new(access: HookAccess) -> Self {
         let stored = fs::read(&access.file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let worker = Self { access, known: Mutex::default(), handlers: Mutex::default() };
+        let lingering = Table::open(&access.table).map(Lingering::resume).unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot open the hook's handler table; recreate the pod");
+            Lingering::default()
+        });
+        let worker = Self {
+            access,
+            known: Mutex::default(),
+            handlers: Mutex::default(),
+            lingering: Mutex::new(lingering),
+            handler_lingers: Notify::new(),
+        };
         if let Some(StoredBinding::V1(binding)) = stored {
             worker.adopt(binding);
         }
         worker
+    }
+
+    pub(crate) fn clock(&self) -> &ReplayClock {
+        &self.access.clock
+    }
+
+    pub(crate) fn hook_warning(&self) -> Option<Trouble> {
+        warnings::current(&self.access.status)
+    }
+
+    /// The application is about to get, or already has, a state of `class` from this `log_time`.
+    pub(crate) fn begin_state(&self, class: &ClassSettings, log_time: i64) {
+        self.handlers.lock().have_ended = false;
+        if let Some(hook) = &class.extensions.deterministic {
+            self.clock().set(hook.generator, log_time);
+        }
+    }
+
+    /// See [`Handlers::overdue`]. The time that a handler waits for recorded calls does not count.
+    pub(crate) fn overdue<'a>(&self, running: &'a [String], limit: Duration) -> Vec<&'a str> {
+        let lingering = self.lingering.lock();
+        let mut handlers = self.handlers.lock();
+        for handler in lingering.calling() {
+            if let Some(wait) = handler.last_wait() {
+                handlers.postpone(&handler.record.label, wait);
+            }
+        }
+        handlers.overdue(running, limit)
+    }
+
+    /// The process that runs a handler for which a command with `key` must wait.
+    pub(crate) fn blocking_process(&self, key: Option<Key>, limit: Duration) -> Option<String> {
+        let lingering = self.lingering.lock();
+        let key = key_field(key);
+        let handler = lingering.find(|handler| handler.blocks(&key) && !handler.is_overdue(limit))?;
+        Some(handler.record.process.clone())
+    }
+
+    /// Whether a probe proves that `process` has ended.
+    pub(crate) async fn is_gone(&self, process: &str, limit: Duration) -> bool {
+        let probed = self.access.hook.probe(Some(process), limit).await;
+        matches!(probed, Ok(Some(report)) if report.process != process && !report.is_other_running)
+    }
+
+    pub(crate) fn has_volume(&self) -> bool {
+        self.access.has_volume
     }
 
     pub(crate) fn is_bound(&self) -> bool {
@@ -150,6 +217,11 @@ impl Worker {
         let Some(process) = known.process_of(instance) else { return };
         let unless_ended = if self.access.has_volume { "~" } else { "" };
         self.access.hook.guard(position, format!(" {unless_ended}{process} {handler}"));
+    }
+
+    /// Like [`Self::guard`], for a command that only `process` may accept.
+    pub(crate) fn guard_for(&self, process: &str, position: Position, handler: &str) {
+        self.access.hook.guard(position, format!(" {process} {handler}"));
     }
 
     /// The labels of the running handlers, if the application responds.
@@ -308,7 +380,14 @@ mod tests {
 
         fn start_sidecar(&self) -> Worker {
             let file = self.directory.path().join("worker.json");
-            Worker::new(HookAccess { hook: self.server.clone(), file, has_volume: self.has_volume })
+            Worker::new(HookAccess {
+                hook: self.server.clone(),
+                file,
+                table: self.directory.path().join("handlers"),
+                status: self.directory.path().join("status"),
+                clock: Arc::default(),
+                has_volume: self.has_volume,
+            })
         }
 
         async fn check(

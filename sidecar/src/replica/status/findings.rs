@@ -11,6 +11,8 @@ pub(crate) struct Findings {
     /// See [`crate::replica::dispute::Dispute`].
     pub(crate) is_disputed: bool,
     pub(crate) is_outvoted: bool,
+    /// Data has changed without a command, so the agent provides no snapshot.
+    pub(crate) has_altered_state: bool,
     pub(crate) state_hash: Option<StateHash>,
     /// The stores in the volume that its state check leaves out.
     pub(crate) uncompared: Vec<String>,

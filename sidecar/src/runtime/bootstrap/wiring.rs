@@ -61,6 +61,7 @@ pub(super) fn wire(
     let streams =
         Arc::new(Streams::new(log.clone(), pod.name.clone(), class.name.clone(), limits, calls.clone()));
     app.limit_streams(streams.clone());
+    agent.probe().follow_replays(app);
     let files = locations
         .volume
         .clone()
@@ -84,6 +85,9 @@ pub(super) fn wire(
         hook: Installed::find(&locations.run).map(|installed| HookAccess {
             hook: app.clone(),
             file: installed.worker_file(),
+            table: installed.table_file(),
+            status: installed.status_directory(),
+            clock: app.replay_clock(),
             has_volume: locations.volume.is_some(),
         }),
         state_checker: Some(StateChecker::new(app.clone(), checks.state_check.subscribe()).with_files(files)),

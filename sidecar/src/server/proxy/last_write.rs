@@ -4,12 +4,14 @@
 //! Any client can make up a token. That delays only its own request: a position of another epoch or beyond the
 //! committed head is ignored, and the wait never keeps commands with keys from overlapping.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use decree_wire::attributes::header::{DUPLICATE, LAST_WRITE};
 use decree_wire::position::Position;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, header};
+use tokio::time::timeout;
 
 use super::forwarded_for::original_scheme;
 use crate::agent::{Agent, Engine};
@@ -26,6 +28,8 @@ pub(super) use token::move_cookies_to_header;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for a command with a streamed response. That may run for minutes, while the client reads.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it then waits for the command's handler. The client may be polling the job that the handler runs.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The current epoch, if the engine has turned tokens on.
 fn epoch(agent: &Agent, engine: &Engine) -> Option<u64> {
@@ -46,7 +50,14 @@ impl LastWrite {
             return None;
         }
         let token = Token::find(headers, epoch(agent, engine)?)?;
-        engine.replica.with_progress(|progress| progress.next <= token.position).then_some(Self(token))
+        let write = Self(token);
+        let is_applied = engine.replica.with_progress(|progress| progress.next > token.position)
+            && engine.replica.has_effects(&write.command(), None) == Ok(true);
+        (!is_applied).then_some(write)
+    }
+
+    fn command(self) -> Range<Position> {
+        self.0.position..Position(self.0.position.0.saturating_add(1))
     }
 
     /// Waits until this agent has applied the write.
@@ -61,7 +72,12 @@ impl LastWrite {
                 self.0.position
             )),
             error => error.into(),
-        })
+        })?;
+        match timeout(limit.min(HANDLER_TIMEOUT), engine.replica.wait_for_effects(self.command(), None)).await
+        {
+            Ok(Err(trouble)) => Err(Problem::from_trouble(&trouble)),
+            Ok(Ok(())) | Err(_) => Ok(()),
+        }
     }
 
     async fn wait_up_to(self, engine: &Engine, limit: Duration) -> Result<(), barrier::Error> {
