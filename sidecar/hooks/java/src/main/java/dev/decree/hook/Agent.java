@@ -1,9 +1,11 @@
 package dev.decree.hook;
 
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Initialization;
 import dev.decree.hook.command.MonotonicTime;
 import dev.decree.hook.command.Scopes;
+import dev.decree.hook.handlers.Handlers;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.servers.Requests;
 import dev.decree.hook.support.Status;
@@ -33,7 +35,7 @@ public final class Agent {
             if (Agent.class.getClassLoader() != null) {
                 throw new IllegalStateException("its jar must be named decree-hook.jar");
             }
-            Requests.trust(new HookHeader(readToken(directory)));
+            Requests.configure(new HookHeader(readToken(directory)), new Handlers(new File(directory, "handlers")));
             Initialization.beginStartup();
             install(instrumentation);
         } catch (IOException
@@ -62,6 +64,7 @@ public final class Agent {
     private static void install(Instrumentation instrumentation) throws UnmodifiableClassException {
         Rules rules = new Rules();
         // Edited code calls these while classes initialize, so their own classes must be ready before.
+        Capability.values();
         Scopes.initialEntropy();
         MonotonicTime.nanoTime();
         Set<Class<?>> edited = new HashSet<>();

@@ -1,8 +1,10 @@
 package dev.decree.trials;
 
 import static dev.decree.trials.support.Programs.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.decree.trials.support.ClientContract;
+import dev.decree.trials.support.Replicas;
 import dev.decree.trials.support.Upstream;
 import java.io.IOException;
 import java.io.InputStream;
@@ -16,9 +18,16 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.Test;
 
 class JdkClientsTest {
     private static final HttpClient CLIENT = HttpClient.newHttpClient();
+
+    @Test
+    void aBarrierCarriesThePositionOfItsCaller() throws Exception {
+        String result = Replicas.first().command(7, () -> Blocking.send(Upstream.BARRIER_URL));
+        assertEquals("7", result.split(" ")[0]);
+    }
 
     @Nested
     class Blocking extends ClientContract {

@@ -35,7 +35,7 @@ class StoredFormatTest {
     }
 
     @ParameterizedTest
-    @ValueSource(ints = {1, 2, 3, 4, 5})
+    @ValueSource(ints = {1, 2, 3, 4, 5, 6})
     void secureBytesAreTheCallersStreamInEveryGenerator(int generator) throws Exception {
         Scenario ids = StoredFormatTest::twoIds;
         String header = "%s %d 1 0 %064x".formatted(Replica.TOKEN, generator, 1);

@@ -42,7 +42,7 @@ public final class ApacheClients {
     }
 
     public static void markVersion4(Object connection, Object request) {
-        if (CallMark.hasUpstreamPath(Reflect.get(request, "getRequestLine", "getUri"))
+        if (CallMark.hasMarkedPath(Reflect.get(request, "getRequestLine", "getUri"))
                 && Reflect.call(connection, "getRemoteAddress") instanceof InetAddress address
                 && address.isLoopbackAddress()) {
             mark(request);
@@ -50,7 +50,7 @@ public final class ApacheClients {
     }
 
     public static void markClassic(Object connection, Object request) {
-        if (CallMark.hasUpstreamPath(Reflect.call(request, "getPath"))
+        if (CallMark.hasMarkedPath(Reflect.call(request, "getPath"))
                 && CallMark.isLocal(Reflect.call(connection, "getRemoteAddress"))) {
             mark(request);
         }
@@ -62,7 +62,7 @@ public final class ApacheClients {
         Object host = authority == null ? null : Reflect.call(authority, "getHostName");
         boolean isRetry = Scopes.current() == null && Reflect.call(request, "getFirstHeader", CallMark.HEADER) != null;
         if (!isRetry
-                && CallMark.isUpstream(Reflect.call(request, "getScheme"), host, Reflect.call(request, "getPath"))) {
+                && CallMark.appliesTo(Reflect.call(request, "getScheme"), host, Reflect.call(request, "getPath"))) {
             mark(request);
         }
     }

@@ -6,11 +6,15 @@ import java.net.InetSocketAddress;
 import java.util.List;
 import java.util.Locale;
 
-/** The {@code decree-command} header, by which the sidecar tells a command's calls from those of reads. */
+/**
+ * The {@code decree-command} header, by which the sidecar tells a command's calls from those of reads. It also keeps a
+ * barrier from waiting for the handler that requests it.
+ */
 final class CallMark {
     static final String HEADER = "decree-command";
 
     private static final String UPSTREAMS = "/v1/upstreams/";
+    private static final String BARRIER = "/v1/barrier";
     private static final List<String> LOOPBACK_HOSTS = List.of("127.0.0.1", "localhost", "::1", "[::1]");
 
     private CallMark() {}
@@ -18,22 +22,23 @@ final class CallMark {
     /** Returns the position of the current command, or {@code none}. */
     static String value() {
         Scope scope = Scopes.current();
-        return scope == null || scope.command().isLoad()
+        return scope == null || !scope.command().isInLog()
                 ? "none"
                 : scope.command().position();
     }
 
-    /** Returns whether a request with these parts of a URL goes to the sidecar's upstreams. Any may be null. */
-    static boolean isUpstream(Object scheme, Object host, Object path) {
-        return hasUpstreamPath(path)
+    /** Returns whether a request with these parts of a URL goes to the upstreams or the barrier. Any may be null. */
+    static boolean appliesTo(Object scheme, Object host, Object path) {
+        return hasMarkedPath(path)
                 && scheme instanceof String name
                 && name.equalsIgnoreCase("http")
                 && host instanceof String address
                 && LOOPBACK_HOSTS.contains(address.toLowerCase(Locale.ROOT));
     }
 
-    static boolean hasUpstreamPath(Object path) {
-        return path instanceof String text && text.startsWith(UPSTREAMS);
+    static boolean hasMarkedPath(Object path) {
+        return path instanceof String text
+                && (text.startsWith(UPSTREAMS) || text.equals(BARRIER) || text.startsWith(BARRIER + "?"));
     }
 
     /** Returns whether a socket address is on the loopback interface or belongs to a Unix socket. */

@@ -39,13 +39,13 @@ public final class JdkClients {
                         after(call(JdkClients.class, "markConnection", THIS))));
     }
 
-    /** Returns a marked copy of a request to an upstream, and any other as it is. */
+    /** Returns a marked copy of a request that needs the mark, and any other as it is. */
     public static Object markRequest(Object request) {
         if (request == null) {
             return null;
         }
         URI uri = (URI) Reflect.call(request, "uri");
-        if (!CallMark.isUpstream(uri.getScheme(), uri.getHost(), uri.getRawPath())) {
+        if (!CallMark.appliesTo(uri.getScheme(), uri.getHost(), uri.getRawPath())) {
             return request;
         }
         BiPredicate<String, String> allHeaders = (name, value) -> true;
@@ -64,7 +64,7 @@ public final class JdkClients {
     public static void markConnection(Object created) {
         URLConnection connection = (URLConnection) created;
         URL url = connection.getURL();
-        if (CallMark.isUpstream(url.getProtocol(), url.getHost(), url.getPath())) {
+        if (CallMark.appliesTo(url.getProtocol(), url.getHost(), url.getPath())) {
             connection.setRequestProperty(CallMark.HEADER, CallMark.value());
         }
     }

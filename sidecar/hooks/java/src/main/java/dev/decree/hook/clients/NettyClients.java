@@ -48,7 +48,7 @@ public final class NettyClients {
     /** Marks a request that is being written, and binds its channel to the current command. */
     public static void onRequest(Object pipeline, Object request) {
         BY_PIPELINE.put(pipeline, Scopes.continuation());
-        if (CallMark.hasUpstreamPath(Reflect.call(request, "uri"))
+        if (CallMark.hasMarkedPath(Reflect.call(request, "uri"))
                 && CallMark.isLocal(Reflect.get(pipeline, "channel", "remoteAddress"))) {
             Reflect.call(Reflect.call(request, "headers"), "set", CallMark.HEADER, CallMark.value());
         }

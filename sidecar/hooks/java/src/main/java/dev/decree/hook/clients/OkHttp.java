@@ -38,10 +38,10 @@ public final class OkHttp {
                 rule("okhttp3/RealCall$AsyncCall", "execute() | run()", inCall));
     }
 
-    /** Returns a marked copy of a request to an upstream, and any other as it is. */
+    /** Returns a marked copy of a request that needs the mark, and any other as it is. */
     public static Object mark(Object request) {
         Object url = Reflect.call(request, "url");
-        if (!CallMark.isUpstream(
+        if (!CallMark.appliesTo(
                 Reflect.call(url, "scheme"), Reflect.call(url, "host"), Reflect.call(url, "encodedPath"))) {
             return request;
         }

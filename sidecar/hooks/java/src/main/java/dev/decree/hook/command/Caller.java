@@ -31,7 +31,7 @@ public record Caller(String name, Role role) {
         }
     };
 
-    private static final ClassValue<Caller> CLASSES_FROM_GENERATOR_5 = new ClassValue<>() {
+    private static final ClassValue<Caller> CLASSES_WITH_GROOVY = new ClassValue<>() {
         @Override
         protected Caller computeValue(Class<?> type) {
             Caller original = CLASSES.get(type);
@@ -47,7 +47,8 @@ public record Caller(String name, Role role) {
             return WALKER.walk(Caller::nearest);
         }
         String name = withoutNumbers(callSite);
-        return new Caller(Scopes.hasGenerator(5) ? Groovy.withoutScriptNumber(name) : name, Role.APPLICATION);
+        return new Caller(
+                Scopes.has(Capability.GROOVY_CALLERS) ? Groovy.withoutScriptNumber(name) : name, Role.APPLICATION);
     }
 
     /** Returns whether the caller gets the real clock and real randomness. */
@@ -56,7 +57,7 @@ public record Caller(String name, Role role) {
     }
 
     private static Caller nearest(Stream<StackFrame> stack) {
-        ClassValue<Caller> classes = Scopes.hasGenerator(5) ? CLASSES_FROM_GENERATOR_5 : CLASSES;
+        ClassValue<Caller> classes = Scopes.has(Capability.GROOVY_CALLERS) ? CLASSES_WITH_GROOVY : CLASSES;
         Iterator<StackFrame> frames = stack.iterator();
         while (frames.hasNext()) {
             StackFrame frame = frames.next();

@@ -1,18 +1,21 @@
 package dev.decree.hook.command;
 
-/** One delivery of a command, or of the request that loads a snapshot. */
+/** One delivery of a command, of the request that loads a snapshot, or of a {@linkplain #isRead read}. */
 public final class Command {
     /**
-     * How long work keeps a command's values after the response. Background work that a command starts usually ends by
-     * then. A long-lived thread then returns to real values.
+     * How long work keeps a command's values after its end. Background work that a command starts usually ends by then.
+     * A long-lived thread then returns to real values.
      */
     static final long GRACE_NANOS = 10_000_000_000L;
 
-    private static final String LOAD = "load";
+    static final String LOAD = "load";
+    static final String READ = "read";
 
     private final int generator;
     private final String position;
     private final long logTime;
+    private final boolean isRead;
+    private volatile boolean isProlonged;
     private volatile boolean isFinished;
     private volatile long finishedAt;
 
@@ -20,14 +23,15 @@ public final class Command {
         this.generator = generator;
         this.position = position;
         this.logTime = logTime;
+        this.isRead = position.equals(READ);
     }
 
-    /** Returns whether the command has this generator or a later one. Generators 1 to 4 have the same values. */
-    public boolean hasGenerator(int first) {
-        return generator >= first;
+    /** Returns whether the command's generator has a capability. */
+    public boolean has(Capability capability) {
+        return capability.isIn(generator) && (!isRead || capability.appliesToReads());
     }
 
-    /** Returns the log position in decimal. It is meaningless for a {@linkplain #isLoad load}. */
+    /** Returns the log position in decimal. It is meaningless unless this {@linkplain #isInLog is in the log}. */
     public String position() {
         return position;
     }
@@ -37,9 +41,25 @@ public final class Command {
         return logTime;
     }
 
-    /** Returns whether this request loads a snapshot. It has values like a command, but its calls are not recorded. */
-    public boolean isLoad() {
-        return position.equals(LOAD);
+    /** Returns false for a snapshot's load and a read. They have values like a command, but no recorded calls. */
+    public boolean isInLog() {
+        return !isRead && !position.equals(LOAD);
+    }
+
+    /** Returns whether this is one of the sidecar's own requests during a replay, such as a health check. */
+    public boolean isRead() {
+        return isRead;
+    }
+
+    /** Keeps the command's values after its response, until {@link #endHandler}. */
+    public void prolong() {
+        isProlonged = true;
+    }
+
+    /** Starts the grace period of a prolonged command, if it has responded. */
+    public void endHandler() {
+        finishedAt = System.nanoTime();
+        isProlonged = false;
     }
 
     /** Records that the application has responded. */
@@ -55,6 +75,6 @@ public final class Command {
     }
 
     boolean isLive() {
-        return !isFinished || System.nanoTime() - finishedAt < GRACE_NANOS;
+        return !isFinished || isProlonged || !isRead && System.nanoTime() - finishedAt < GRACE_NANOS;
     }
 }

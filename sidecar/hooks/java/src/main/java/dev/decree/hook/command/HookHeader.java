@@ -6,7 +6,7 @@ import java.util.HexFormat;
 public final class HookHeader {
     public static final String NAME = "decree-hook";
     /** The generators that the response to the probe lists. */
-    public static final String GENERATORS = "1,2,3,4,5";
+    public static final String GENERATORS = "1,2,3,4,5,6";
 
     private static final int TOKEN_LENGTH = 64;
     private static final int MAX_TIME_DIGITS = 15;
@@ -28,7 +28,7 @@ public final class HookHeader {
     public record Read(String process) implements Message {}
 
     /**
-     * A command, or the request that loads a snapshot.
+     * A command, the request that loads a snapshot, or a read with the time of a replay.
      *
      * @param conditions null if the value has only five fields
      */
@@ -69,7 +69,7 @@ public final class HookHeader {
             return new Delivery(scope, null);
         }
         Conditions conditions = parseConditions(fields[4], fields[5], fields[6], fields[7]);
-        return conditions != null && scope.command().hasGenerator(5) ? new Delivery(scope, conditions) : null;
+        return conditions != null && scope.command().has(Capability.HANDLERS) ? new Delivery(scope, conditions) : null;
     }
 
     private static Scope parseScope(String[] fields) {
@@ -80,7 +80,7 @@ public final class HookHeader {
         boolean isValid = generator.length() == 1
                 && isNumber(generator, 10)
                 && GENERATORS.contains(generator)
-                && (isNumber(position, 10) || position.equals("load"))
+                && (isNumber(position, 10) || position.equals(Command.LOAD) || position.equals(Command.READ))
                 && isMilliseconds(time)
                 && isNumber(entropy, 16)
                 && entropy.length() == 2 * Entropy.SEED_LENGTH;

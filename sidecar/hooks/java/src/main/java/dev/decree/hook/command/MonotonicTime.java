@@ -32,7 +32,7 @@ public final class MonotonicTime {
 
     /** Records that a command has arrived. */
     public static void observe(Scope scope) {
-        if (scope.command().hasGenerator(5)) {
+        if (scope.command().has(Capability.MONOTONIC_CLOCK)) {
             long logTime =
                     ORIGIN + TimeUnit.MILLISECONDS.toNanos(scope.command().logTime());
             latest = new Arrival(System.nanoTime(), logTime);
@@ -41,7 +41,7 @@ public final class MonotonicTime {
 
     /** Replaces {@code System.nanoTime}. */
     public static long nanoTime() {
-        Scope scope = latest == null ? null : Scopes.currentFrom(5);
+        Scope scope = latest == null ? null : Scopes.currentWith(Capability.MONOTONIC_CLOCK);
         return scope == null ? System.nanoTime() : ORIGIN + scope.clock().readNanos();
     }
 

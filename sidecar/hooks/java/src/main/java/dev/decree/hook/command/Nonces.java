@@ -67,7 +67,7 @@ public final class Nonces {
 
     /** Returns whether a command of generator 5 or later is making a signature that needs a secret nonce. */
     public static boolean isSigning() {
-        return Scopes.hasGenerator(5) && signer() != null;
+        return Scopes.has(Capability.SIGNATURE_NONCES) && signer() != null;
     }
 
     /**
@@ -103,7 +103,7 @@ public final class Nonces {
             return;
         }
         String name = signer.replace('/', '.');
-        if (!Scopes.hasGenerator(5)) {
+        if (!Scopes.has(Capability.SIGNATURE_NONCES)) {
             Status.warnOnce("a command signed with " + name + " under a generator that can repeat nonces."
                     + " Set app.deterministic.generator to 5, and then rotate the signing key.");
         } else if (CURRENT.get().entropy == null) {

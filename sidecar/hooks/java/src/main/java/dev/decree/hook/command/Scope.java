@@ -32,8 +32,8 @@ public final class Scope {
     /** Returns the scope of a new command's handler. */
     static Scope begin(int generator, String position, long logTime, byte[] seed) {
         Command command = new Command(generator, position, logTime);
-        long busyReads = command.isLoad() ? CommandClock.BUSY_READS_IN_LOAD : CommandClock.BUSY_READS;
-        long readsPerMilli = command.hasGenerator(5) ? CommandClock.READS_PER_MILLI : 1;
+        long busyReads = command.isInLog() ? CommandClock.BUSY_READS : CommandClock.BUSY_READS_IN_LOAD;
+        long readsPerMilli = command.has(Capability.SLOW_BUSY_CLOCK) ? CommandClock.READS_PER_MILLI : 1;
         CommandClock clock = new CommandClock(logTime, busyReads, readsPerMilli);
         return new Scope(command, new Entropy(seed), new ConcurrentHashMap<>(), clock, null);
     }
@@ -98,7 +98,7 @@ public final class Scope {
      * period starts again. It does so only once, or a task that queues itself would never leave the command.
      */
     void resume() {
-        if (graceEnd == null && command.isFinished()) {
+        if (graceEnd == null && command.isFinished() && !command.isRead()) {
             graceEnd = System.nanoTime() + Command.GRACE_NANOS;
         }
         if (causedAt != null && command.isFinished()) {

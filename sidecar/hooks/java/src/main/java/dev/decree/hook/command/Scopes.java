@@ -18,8 +18,8 @@ public final class Scopes {
     /** Runs a method outside any command. */
     public static final Advice SUSPENDED = scoped(call(Scopes.class, "suspend"));
 
-    /** Does the same, unless the command has an earlier generator. */
-    public static final Advice SUSPENDED_FROM_GENERATOR_5 = scoped(call(Scopes.class, "suspendFromGenerator5"));
+    /** Does the same, if the command has {@link Capability#LIBRARY_TASKS}. */
+    public static final Advice SUSPENDED_FOR_LIBRARY_TASKS = scoped(call(Scopes.class, "suspendForLibraryTasks"));
 
     private static final WeakIdentityMap<Scope> NEW_THREADS = new WeakIdentityMap<>();
 
@@ -64,15 +64,15 @@ public final class Scopes {
         return scope != null && scope.isLive() ? scope : null;
     }
 
-    /** Returns whether the running code belongs to a command of this generator or a later one. */
-    public static boolean hasGenerator(int first) {
-        return currentFrom(first) != null;
+    /** Returns whether the running code belongs to a command with this capability. */
+    public static boolean has(Capability capability) {
+        return currentWith(capability) != null;
     }
 
-    /** Returns the {@linkplain #current current} scope if it has this generator or a later one, or else null. */
-    public static Scope currentFrom(int firstGenerator) {
+    /** Returns the {@linkplain #current current} scope if its command has this capability, or else null. */
+    public static Scope currentWith(Capability capability) {
         Scope scope = current();
-        return scope != null && scope.command().hasGenerator(firstGenerator) ? scope : null;
+        return scope != null && scope.command().has(capability) ? scope : null;
     }
 
     /** Returns whether the current scope is the one in which the thread was started. */
@@ -113,9 +113,9 @@ public final class Scopes {
         stack.top = new Frame(stack.top, null, stack.top.initialization);
     }
 
-    /** Does the same, unless the command has an earlier generator. */
-    public static void suspendFromGenerator5() {
-        if (hasGenerator(5)) {
+    /** Does the same, if the command has {@link Capability#LIBRARY_TASKS}. */
+    public static void suspendForLibraryTasks() {
+        if (has(Capability.LIBRARY_TASKS)) {
             suspend();
         } else {
             reenter();

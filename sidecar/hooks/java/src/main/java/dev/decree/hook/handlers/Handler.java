@@ -1,5 +1,6 @@
 package dev.decree.hook.handlers;
 
+import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Conditions;
 import java.util.function.IntSupplier;
 
@@ -15,6 +16,9 @@ public final class Handler {
     private int calls;
     private boolean wasCalled;
     private boolean isComplete;
+    private boolean hasEnded;
+    /** A command that ends with this handler, or null. */
+    private Command command;
     /** Null once the request is complete, so that a server's objects are not kept alive. */
     private IntSupplier clientPort;
     /** The registry's lock guards this. */
@@ -36,6 +40,21 @@ public final class Handler {
             }
         }
         registry.remove(this);
+    }
+
+    /** Makes a command last until this handler ends. */
+    public synchronized void prolong(Command prolonged) {
+        if (!hasEnded) {
+            command = prolonged;
+            command.prolong();
+        }
+    }
+
+    synchronized void end() {
+        hasEnded = true;
+        if (command != null) {
+            command.endHandler();
+        }
     }
 
     synchronized void enterCall() {

@@ -3,6 +3,7 @@ package dev.decree.hook.handlers;
 import dev.decree.hook.command.Conditions;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.Status;
+import java.io.File;
 import java.util.ArrayList;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -36,6 +37,12 @@ public final class Handlers {
     private final List<Handler> running = new ArrayList<>();
 
     private final AbandonedRequests abandoned = new AbandonedRequests();
+    private final HandlerTable table;
+
+    /** Returns a registry that also records its handlers in the sidecar's file. */
+    public Handlers(File tableFile) {
+        table = new HandlerTable(tableFile);
+    }
 
     /**
      * Registers a command's handler, unless other handlers still block it after its wait.
@@ -61,7 +68,10 @@ public final class Handlers {
     void remove(Handler handler) {
         lock.lock();
         try {
-            running.remove(handler);
+            if (running.remove(handler)) {
+                handler.end();
+                table.recordEnd(handler.label());
+            }
             unblocked.signalAll();
         } finally {
             lock.unlock();
@@ -118,6 +128,7 @@ public final class Handlers {
         }
         Handler handler = new Handler(this, command, clientPort);
         running.add(handler);
+        table.recordStart(command);
         return handler;
     }
 

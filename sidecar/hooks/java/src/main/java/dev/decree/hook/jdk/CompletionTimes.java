@@ -1,6 +1,7 @@
 package dev.decree.hook.jdk;
 
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Role;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
@@ -19,7 +20,7 @@ public final class CompletionTimes {
 
     /** Returns the scope for a function that waits for {@code source}. The given one may be null. */
     public static Scope follow(Object source, Scope scope) {
-        if (scope == null || !scope.command().hasGenerator(5)) {
+        if (scope == null || !scope.command().has(Capability.COMPLETION_TIMES)) {
             return scope;
         }
         return scope.notBefore(TIMES.getOrPut(source, new AtomicLong())::get);
@@ -42,7 +43,7 @@ public final class CompletionTimes {
 
     /** A pool completes a future for whichever command returns a connection, so only the application counts. */
     public static void complete(Object future) {
-        Scope scope = Scopes.currentFrom(5);
+        Scope scope = Scopes.currentWith(Capability.COMPLETION_TIMES);
         AtomicLong time = scope == null ? null : TIMES.get(future);
         if (time != null && Caller.find().role() == Role.APPLICATION) {
             time.accumulateAndGet(scope.command().logTime(), Math::max);

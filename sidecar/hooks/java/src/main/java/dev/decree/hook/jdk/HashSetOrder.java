@@ -10,6 +10,7 @@ import static dev.decree.hook.bytecode.Rule.rule;
 
 import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scopes;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -50,7 +51,7 @@ public final class HashSetOrder {
     static boolean needsLinks(HashMap<?, ?> map, Object firstElement) {
         return map.getClass() == HashMap.class
                 && !(firstElement instanceof String)
-                && Scopes.hasGenerator(5)
+                && Scopes.has(Capability.SET_ORDER)
                 && IdentityHashes.isIdentityHashed(firstElement);
     }
 
@@ -62,6 +63,8 @@ public final class HashSetOrder {
         if (map instanceof LinkedHashMap) {
             return Spliterators.spliterator(set, Spliterator.DISTINCT | Spliterator.ORDERED);
         }
-        return map.isEmpty() && Scopes.hasGenerator(5) ? Spliterators.spliterator(set, Spliterator.DISTINCT) : original;
+        return map.isEmpty() && Scopes.has(Capability.SET_ORDER)
+                ? Spliterators.spliterator(set, Spliterator.DISTINCT)
+                : original;
     }
 }

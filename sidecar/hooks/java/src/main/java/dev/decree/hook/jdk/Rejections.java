@@ -8,6 +8,7 @@ import static dev.decree.hook.bytecode.Rule.rule;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.util.ArrayList;
@@ -59,7 +60,7 @@ public final class Rejections {
 
     public static void enter(Runnable task) {
         Scope scope = Tasks.takeSubmitted(task);
-        boolean isKept = scope != null && scope.command().hasGenerator(5);
+        boolean isKept = scope != null && scope.command().has(Capability.LIBRARY_TASKS);
         CURRENT.set(new Rejection(CURRENT.get(), task, isKept ? scope.continuation() : null));
         Scopes.resume(scope);
     }

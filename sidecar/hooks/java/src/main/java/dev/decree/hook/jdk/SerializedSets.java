@@ -8,6 +8,7 @@ import static dev.decree.hook.bytecode.Rule.rule;
 
 import dev.decree.hook.bytecode.Redirect;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scopes;
 import java.io.IOException;
 import java.io.ObjectInputStream;
@@ -48,7 +49,7 @@ public final class SerializedSets {
     }
 
     public static void begin() {
-        TOP.set(new Frame(TOP.get(), Scopes.hasGenerator(5) ? new ArrayList<>() : null));
+        TOP.set(new Frame(TOP.get(), Scopes.has(Capability.SET_ORDER) ? new ArrayList<>() : null));
     }
 
     public static void end() {

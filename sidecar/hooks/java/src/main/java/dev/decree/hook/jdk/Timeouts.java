@@ -11,6 +11,7 @@ import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Call;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.util.ArrayList;
@@ -118,7 +119,7 @@ public final class Timeouts {
 
     /** Returns 0 unless the deadline is in the future of a command's clock. */
     private static long millisUntil(Date deadline) {
-        Scope scope = Scopes.currentFrom(5);
+        Scope scope = Scopes.currentWith(Capability.ALL_WAITS);
         if (scope == null || deadline == null || Caller.find().isInfrastructure()) {
             return 0;
         }
@@ -128,7 +129,7 @@ public final class Timeouts {
 
     private static void push(Kind kind, long nanos) {
         Wait parent = CURRENT.get();
-        Scope scope = Scopes.currentFrom(5);
+        Scope scope = Scopes.currentWith(Capability.ALL_WAITS);
         if (scope == null && parent == null) {
             return;
         }

@@ -7,6 +7,7 @@ import static dev.decree.hook.bytecode.Rule.rule;
 
 import dev.decree.hook.bytecode.Redirect;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
 import dev.decree.hook.command.Scopes;
@@ -46,7 +47,7 @@ public final class Timers {
     }
 
     public static void bind(TimerTask task, long delayMillis) {
-        Scope scope = task != null && Scopes.hasGenerator(5) ? Tasks.capture("timer") : null;
+        Scope scope = task != null && Scopes.has(Capability.LIBRARY_TASKS) ? Tasks.capture("timer") : null;
         if (scope != null) {
             SCOPES.getOrPut(task, scope.delayedBy(TimeUnit.MILLISECONDS.toNanos(delayMillis)));
         }
@@ -60,7 +61,7 @@ public final class Timers {
     }
 
     public static void markUnbound(TimerTask task) {
-        if (task != null && Scopes.current() != null && !Scopes.hasGenerator(5)) {
+        if (task != null && Scopes.current() != null && !Scopes.has(Capability.LIBRARY_TASKS)) {
             UNBOUND.put(task, true);
         }
     }

@@ -13,6 +13,7 @@ import dev.decree.hook.bytecode.Redirect;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.bytecode.StaticCallEdit;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.io.IOException;
@@ -98,7 +99,7 @@ public final class Waits {
 
     /** Counts a call such as {@code sleep(100)} in a subclass of {@code Thread}. */
     public static void afterSleepOf(long millis, Class<?> type) {
-        if (Scopes.hasGenerator(5) && INHERITS_SLEEP.get(type)) {
+        if (Scopes.has(Capability.ALL_WAITS) && INHERITS_SLEEP.get(type)) {
             advance(TimeUnit.MILLISECONDS.toNanos(millis));
         }
     }
@@ -149,7 +150,7 @@ public final class Waits {
     public static void begin(long timeout, TimeUnit unit) {
         Timeouts.begin(timeout, unit);
         Scope scope = Scopes.current();
-        if (timeout > 0 && unit != null && scope != null && !scope.command().hasGenerator(5)) {
+        if (timeout > 0 && unit != null && scope != null && !scope.command().has(Capability.ALL_WAITS)) {
             CURRENT.set(new Wait(System.nanoTime(), unit.toNanos(timeout)));
         }
     }

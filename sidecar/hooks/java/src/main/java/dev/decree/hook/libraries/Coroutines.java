@@ -11,6 +11,7 @@ import static dev.decree.hook.command.Scopes.scoped;
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.InstanceOf;
@@ -43,7 +44,7 @@ public final class Coroutines {
 
     public static List<Rule> rules() {
         // A dispatcher's loop serves all requests, and how long it waits depends on real time.
-        Advice dispatcher = Scopes.SUSPENDED_FROM_GENERATOR_5;
+        Advice dispatcher = Scopes.SUSPENDED_FOR_LIBRARY_TASKS;
         return List.of(
                 optionalRule(
                         LANGUAGE + "ContinuationImpl",
@@ -76,7 +77,7 @@ public final class Coroutines {
     /** A parallel coroutine has a fork that is named after its block. {@code runBlocking} continues its caller. */
     public static void enterNew(Object coroutine, Object block) {
         Scope scope = Scopes.current();
-        if (scope == null || !scope.command().hasGenerator(5) || BLOCKING.matches(coroutine)) {
+        if (scope == null || !scope.command().has(Capability.LIBRARY_TASKS) || BLOCKING.matches(coroutine)) {
             Scopes.reenter();
             return;
         }
@@ -93,10 +94,10 @@ public final class Coroutines {
             return;
         }
         Scope scope = SCOPES.get(continuation);
-        if (scope != null && scope.command().hasGenerator(5)) {
+        if (scope != null && scope.command().has(Capability.LIBRARY_TASKS)) {
             endDelay(continuation, scope);
             Scopes.resume(scope);
-        } else if (Scopes.hasGenerator(5) || scope == null && Scopes.isInherited()) {
+        } else if (Scopes.has(Capability.LIBRARY_TASKS) || scope == null && Scopes.isInherited()) {
             Scopes.suspend();
         } else {
             Scopes.reenter();
@@ -104,7 +105,7 @@ public final class Coroutines {
     }
 
     public static void beginDelay(long millis, Object continuation) {
-        if (Scopes.hasGenerator(5)) {
+        if (Scopes.has(Capability.LIBRARY_TASKS)) {
             DELAYS.put(continuation, new Delay(System.nanoTime(), TimeUnit.MILLISECONDS.toNanos(millis)));
         }
     }

@@ -6,11 +6,12 @@ import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.optionalRule;
-import static dev.decree.hook.command.Scopes.SUSPENDED_FROM_GENERATOR_5;
+import static dev.decree.hook.command.Scopes.SUSPENDED_FOR_LIBRARY_TASKS;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
 import dev.decree.hook.command.Scopes;
@@ -35,7 +36,7 @@ public final class GuavaFutures {
         String execute = "executeListener(Runnable, Executor)";
         return List.of(
                 optionalRule(PACKAGE + "AbstractFuture", "addListener(Runnable, Executor)", bindListener),
-                optionalRule(PACKAGE + "AbstractFuture", execute, SUSPENDED_FROM_GENERATOR_5),
+                optionalRule(PACKAGE + "AbstractFuture", execute, SUSPENDED_FOR_LIBRARY_TASKS),
                 optionalRule(
                         PACKAGE + "AbstractFuture",
                         "complete(AbstractFuture) | complete(AbstractFuture, boolean)",
@@ -43,7 +44,7 @@ public final class GuavaFutures {
                 optionalRule(
                         PACKAGE + "ExecutionList", "execute()", before(call(CompletionTimes.class, "complete", THIS))),
                 optionalRule(PACKAGE + "ExecutionList", "add(Runnable, Executor)", bindListener),
-                optionalRule(PACKAGE + "ExecutionList", execute, SUSPENDED_FROM_GENERATOR_5),
+                optionalRule(PACKAGE + "ExecutionList", execute, SUSPENDED_FOR_LIBRARY_TASKS),
                 // The function of `whenAllComplete` runs in the listener of whichever future is the last.
                 optionalRule(
                         PACKAGE + "CombinedFuture",
@@ -53,12 +54,12 @@ public final class GuavaFutures {
                 optionalRule(
                         PACKAGE + "CombinedFuture$CombinedFutureInterruptibleTask",
                         "execute()",
-                        SUSPENDED_FROM_GENERATOR_5));
+                        SUSPENDED_FOR_LIBRARY_TASKS));
     }
 
     /** Guava adds some listeners only to an unfinished future. Each class of listener therefore has its own forks. */
     public static Runnable bindListener(Object source, Runnable listener) {
-        if (listener == null || !Scopes.hasGenerator(5) || isDelegation(listener)) {
+        if (listener == null || !Scopes.has(Capability.LIBRARY_TASKS) || isDelegation(listener)) {
             return listener;
         }
         Scope scope = CompletionTimes.follow(source, Tasks.capture("listener/" + Caller.nameOf(listener.getClass())));
@@ -74,6 +75,6 @@ public final class GuavaFutures {
     }
 
     public static Object bindCombiner(Object function) {
-        return Scopes.hasGenerator(5) ? Scoped.proxy(Tasks.capture("combiner"), function) : function;
+        return Scopes.has(Capability.LIBRARY_TASKS) ? Scoped.proxy(Tasks.capture("combiner"), function) : function;
     }
 }

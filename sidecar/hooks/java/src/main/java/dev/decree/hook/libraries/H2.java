@@ -7,6 +7,7 @@ import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.SUSPENDED;
 
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.SecureGenerators;
 import java.util.List;
@@ -35,6 +36,6 @@ public final class H2 {
     }
 
     public static int writeDelay(int configured) {
-        return Scopes.hasGenerator(5) ? 0 : configured;
+        return Scopes.has(Capability.IMMEDIATE_COMMITS) ? 0 : configured;
     }
 }

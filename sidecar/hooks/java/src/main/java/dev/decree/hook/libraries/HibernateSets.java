@@ -7,6 +7,7 @@ import static dev.decree.hook.bytecode.Rule.optionalRule;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.IdentityHashes;
 import java.util.LinkedHashMap;
@@ -32,7 +33,7 @@ public final class HibernateSets {
     }
 
     public static Object inOrderOf(Object snapshot, Set<?> set) {
-        if (!(snapshot instanceof Map<?, ?> copies) || copies.size() < 2 || !Scopes.hasGenerator(5)) {
+        if (!(snapshot instanceof Map<?, ?> copies) || copies.size() < 2 || !Scopes.has(Capability.SET_ORDER)) {
             return snapshot;
         }
         Map<Object, Object> ordered = new LinkedHashMap<>();

@@ -5,6 +5,7 @@ import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Rule.optionalRule;
 
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.Reflect;
 import java.util.ArrayList;
@@ -32,7 +33,7 @@ public final class HibernateValidator {
     }
 
     public static Set<?> sort(Set<?> violations) {
-        if (violations.size() < 2 || !Scopes.hasGenerator(5)) {
+        if (violations.size() < 2 || !Scopes.has(Capability.SET_ORDER)) {
             return violations;
         }
         List<Keyed> entries = new ArrayList<>();

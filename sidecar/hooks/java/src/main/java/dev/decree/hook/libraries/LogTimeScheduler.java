@@ -31,7 +31,7 @@ final class LogTimeScheduler extends ScheduledThreadPoolExecutor {
     @Override
     public synchronized <V> ScheduledFuture<V> schedule(Callable<V> task, long delay, TimeUnit unit) {
         Scope scope = Scopes.current();
-        if (scope == null || isShutdown()) {
+        if (scope == null || scope.command().isRead() || isShutdown()) {
             return super.schedule(task, delay, unit);
         }
         long due = scope.clock().peek() + unit.toMillis(delay);
@@ -60,7 +60,7 @@ final class LogTimeScheduler extends ScheduledThreadPoolExecutor {
     /** Runs the jobs that are due, in order. Each sees its own due time, so that a repeating job keeps its rhythm. */
     void runDueJobs(Scope scope) {
         long now = scope.clock().peek();
-        if (!advanceTo(scope.command(), now)) {
+        if (scope.command().isRead() || !advanceTo(scope.command(), now)) {
             return;
         }
         for (Job<?> job = pollDue(now); job != null; job = pollDue(now)) {

@@ -1,5 +1,7 @@
 package dev.decree.hook.servers;
 
+import dev.decree.hook.command.Capability;
+import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Conditions;
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.HookHeader.Delivery;
@@ -30,9 +32,9 @@ import java.util.function.IntSupplier;
  */
 public final class Requests {
     private static final WeakIdentityMap<Request> REQUESTS = new WeakIdentityMap<>();
-    private static final Handlers HANDLERS = new Handlers();
 
     private static HookHeader header;
+    private static Handlers handlers;
 
     private static final class Request {
         /** The command, until it is admitted or refused. */
@@ -45,9 +47,10 @@ public final class Requests {
 
     private Requests() {}
 
-    /** Sets the parser that has the pod's token. */
-    public static void trust(HookHeader parser) {
+    /** Sets the parser that has the pod's token, and the registry of handlers. */
+    public static void configure(HookHeader parser, Handlers registry) {
         header = parser;
+        handlers = registry;
     }
 
     /** Records that a request has arrived, with this value of the hook's header or null. */
@@ -73,7 +76,7 @@ public final class Requests {
             request.reply = Reply.unavailable();
         } else if (message instanceof Probe probe) {
             boolean isAnotherRunning = probe.process() != null && ProcessIdentity.isAnotherRunning(probe.process());
-            request.reply = Reply.ready(HANDLERS.labels(), isAnotherRunning);
+            request.reply = Reply.ready(handlers.labels(), isAnotherRunning);
         } else if (message instanceof Delivery delivery) {
             request.pending = delivery;
         }
@@ -96,12 +99,16 @@ public final class Requests {
                 request.reply = Reply.wrongProcess();
                 return;
             }
-            Admission admission = HANDLERS.admit(conditions, mayWait, clientPort);
+            Admission admission = handlers.admit(conditions, mayWait, clientPort);
             if (!admission.blockers().isEmpty()) {
                 request.reply = Reply.blockedBy(admission.blockers());
                 return;
             }
             request.handler = admission.handler();
+        }
+        Command command = delivery.scope().command();
+        if (request.handler != null && command.has(Capability.HANDLER_CALLS)) {
+            request.handler.prolong(command);
         }
         MonotonicTime.observe(delivery.scope());
         request.scope = delivery.scope();

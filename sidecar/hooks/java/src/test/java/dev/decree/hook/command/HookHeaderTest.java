@@ -20,17 +20,28 @@ class HookHeaderTest {
     private final HookHeader header = new HookHeader(TOKEN);
 
     @ParameterizedTest
-    @ValueSource(ints = {1, 2, 3, 4, 5})
+    @ValueSource(ints = {1, 2, 3, 4, 5, 6})
     void everyGeneratorIsAccepted(int generator) {
         Scope scope = delivery(generator + " 18446744073709551615 1234 E").scope();
         assertEquals("18446744073709551615", scope.command().position());
         assertEquals(1234, scope.clock().read());
-        assertFalse(scope.command().isLoad());
+        assertTrue(scope.command().isInLog());
     }
 
     @Test
     void aSnapshotLoadHasNoPosition() {
-        assertTrue(delivery("4 load 1234 E").scope().command().isLoad());
+        assertFalse(delivery("4 load 1234 E").scope().command().isInLog());
+    }
+
+    @Test
+    void aReadInAReplayHasTheClocksAndNoGracePeriod() {
+        Scope scope = delivery("5 read 1234 E").scope();
+        assertTrue(scope.command().has(Capability.MONOTONIC_CLOCK));
+        assertFalse(scope.command().has(Capability.SET_ORDER));
+        assertTrue(scope.isLive());
+        scope.command().finish();
+        scope.resume();
+        assertFalse(scope.isLive());
     }
 
     @Test
@@ -49,7 +60,7 @@ class HookHeaderTest {
             strings = {
                 "",
                 "probe p q",
-                "6 1 1 E",
+                "7 1 1 E",
                 ", 1 1 E",
                 "4 -1 1 E",
                 "4  1 E",

@@ -1,15 +1,50 @@
 package dev.decree.hook.handlers;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.decree.hook.command.Conditions;
 import dev.decree.hook.handlers.Handlers.Admission;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.stream.IntStream;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 class HandlersTest {
-    private final Handlers handlers = new Handlers();
+    private Path table;
+    private Handlers handlers;
+
+    @BeforeEach
+    void createRegistry(@TempDir Path directory) {
+        table = directory.resolve("handlers");
+        handlers = new Handlers(table.toFile());
+    }
+
+    @Test
+    void theTableHasAHandlersStartAndItsEndOnce() throws IOException {
+        Files.writeString(table, "....");
+        String fields = " " + ProcessIdentity.CURRENT + " k 4.7\n";
+        Handler handler = admit("4.7", "k", false).handler();
+        admit("0.refused", "k", false);
+        admit("load", "k", true).handler().complete();
+        assertEquals("....R" + fields, Files.readString(table));
+        handler.complete();
+        assertEquals("....E" + fields, Files.readString(table));
+        admit("4.7", "k", false);
+        handler.complete();
+        assertEquals("....R" + fields, Files.readString(table));
+    }
+
+    @Test
+    void aCommandRunsWithoutATable() {
+        admit("4.7", "k", false);
+        assertEquals(List.of("4.7"), handlers.labels());
+        assertFalse(Files.exists(table));
+    }
 
     @Test
     void onlyTheOldestHandlersAreListed() {

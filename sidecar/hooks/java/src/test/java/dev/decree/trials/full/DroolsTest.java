@@ -59,6 +59,7 @@ class DroolsTest {
         Scenario tick = () -> insert("reminders", new Object());
         assertEquals("[]", at(0, () -> insert("reminders", "open")));
         assertEquals("[]", at(9, tick));
+        assertEquals("[]", Replicas.first().readInReplay(LOG_TIME + 10_000, tick));
         assertEquals("[reminder]", at(10, tick));
         assertEquals("[]", at(19, tick));
         assertEquals("[reminder]", at(20, tick));

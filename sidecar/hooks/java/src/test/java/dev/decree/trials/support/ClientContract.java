@@ -39,6 +39,7 @@ public abstract class ClientContract {
         Replica replica = Replicas.first();
         String load = "%s 4 load %d %064x".formatted(Replica.TOKEN, LOG_TIME, 1);
         assertEquals("none", mark(replica.read(callUpstream)));
+        assertEquals("none", mark(replica.readInReplay(LOG_TIME, callUpstream)));
         assertEquals("none", mark(replica.body(replica.send(callUpstream.path(), load))));
     }
 

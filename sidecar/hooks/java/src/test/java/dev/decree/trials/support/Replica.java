@@ -27,7 +27,7 @@ public final class Replica implements AutoCloseable {
 
     static final String PORT_PREFIX = "listening on ";
 
-    private static final int NEWEST_GENERATOR = 5;
+    private static final int NEWEST_GENERATOR = 6;
 
     private final HttpClient client =
             HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
@@ -61,6 +61,16 @@ public final class Replica implements AutoCloseable {
     /** Does the same for a log with this generator. */
     public static String header(int generator, long position, long logTime) {
         return "%s %d %d %d %064x".formatted(TOKEN, generator, position, logTime, position);
+    }
+
+    /** Returns the header of the sidecar's own read during a replay. */
+    public static String readHeader(long logTime) {
+        return "%s %d read %d %s".formatted(TOKEN, NEWEST_GENERATOR, logTime, TOKEN);
+    }
+
+    /** Runs a scenario as such a read. */
+    public String readInReplay(long logTime, Scenario scenario) throws Exception {
+        return body(send(scenario.path(), readHeader(logTime)));
     }
 
     /** Runs a scenario as the command at position 1 of a log with this generator. */

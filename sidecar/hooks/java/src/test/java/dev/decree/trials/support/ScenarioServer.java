@@ -4,9 +4,11 @@ import com.sun.net.httpserver.Filter;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
+import java.io.InputStream;
 import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.io.UncheckedIOException;
+import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Random;
@@ -70,6 +72,14 @@ public final class ScenarioServer {
                 Gates.pass(path(exchange));
             });
         }
+        server.createContext("/call", exchange -> {
+            respond(exchange, 200, "");
+            Gates.pass(path(exchange));
+            try (InputStream body = URI.create(Upstream.URL).toURL().openStream()) {
+                String mark = new String(body.readAllBytes(), StandardCharsets.UTF_8);
+                Gates.opening(path(exchange) + "-result").complete(Upstream.withValues(mark));
+            }
+        });
         server.createContext("/filter", exchange -> respond(exchange, 200, ""))
                 .getFilters()
                 .add(Filter.afterHandler("waits", exchange -> Gates.pass(path(exchange))));

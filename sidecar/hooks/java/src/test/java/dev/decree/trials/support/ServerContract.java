@@ -59,7 +59,7 @@ public abstract class ServerContract {
     void theProbeListsTheGenerators() throws Exception {
         HttpResponse<String> response = replica.probe();
         assertEquals(204, response.statusCode());
-        assertEquals(List.of("1,2,3,4,5"), response.headers().allValues("decree-hook"));
+        assertEquals(List.of("1,2,3,4,5,6"), response.headers().allValues("decree-hook"));
         assertEquals("", replica.status());
     }
 
@@ -70,6 +70,12 @@ public abstract class ServerContract {
         assertLogTime(values);
         assertNotEquals(values, post(path, header(2, LOG_TIME)));
         assertEquals(values, post(path, header(1, LOG_TIME)));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"/values", "/async"})
+    void theSidecarsReadHasTheTimeOfTheReplay(String path) throws Exception {
+        assertLogTime(post(path, Replica.readHeader(LOG_TIME)));
     }
 
     @Test

@@ -13,6 +13,8 @@ public final class Upstream {
 
     /** A URL of a recorded upstream. */
     public static final String URL = ORIGIN + "/v1/upstreams/model/chat";
+    /** The URL of a barrier. */
+    public static final String BARRIER_URL = ORIGIN + "/v1/barrier?timeout=1";
     /** A URL of some other local service. */
     public static final String OTHER_URL = ORIGIN + "/chat";
 

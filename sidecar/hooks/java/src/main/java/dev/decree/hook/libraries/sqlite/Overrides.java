@@ -1,5 +1,6 @@
 package dev.decree.hook.libraries.sqlite;
 
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.nio.ByteBuffer;
@@ -72,7 +73,7 @@ final class Overrides {
     }
 
     private static String now() {
-        Scope scope = Scopes.currentFrom(5);
+        Scope scope = Scopes.currentWith(Capability.SQL_VALUES);
         return scope == null
                 ? "now"
                 : Instant.ofEpochMilli(scope.clock().peek()).toString();
@@ -96,7 +97,7 @@ final class Overrides {
 
     private static byte[] draw(int length) {
         byte[] bytes = new byte[length];
-        Scope scope = Scopes.currentFrom(5);
+        Scope scope = Scopes.currentWith(Capability.SQL_VALUES);
         if (scope != null) {
             scope.entropy().draw("sqlite", bytes);
             return bytes;

@@ -8,6 +8,7 @@ import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.optionalRule;
 
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.Reflect;
@@ -53,7 +54,7 @@ public final class Sqlite {
         if (scope == null) {
             return;
         }
-        if (!scope.command().hasGenerator(5)) {
+        if (!scope.command().has(Capability.SQL_VALUES)) {
             Status.warnUncovered(SUBJECT + " below generator 5");
         } else if (OVERRIDDEN.get(connection) == null) {
             overrideOnce(connection);
