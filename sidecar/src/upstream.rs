@@ -21,6 +21,7 @@ mod breaker;
 mod client;
 mod error;
 mod guard;
+mod pool;
 #[cfg(not(decree_quickstart))]
 mod sigv4;
 #[cfg(decree_quickstart)]

@@ -10,6 +10,7 @@ use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
 use decree_kafka::Tls;
+use decree_tls::ProxyConnector;
 use decree_wire::document::egress::Egress;
 use decree_wire::document::features::Upstream as Settings;
 use decree_wire::document::snapshots::AccessKey;
@@ -21,6 +22,7 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use super::error::Error;
 use super::guard::{Call, Guard};
+use super::pool::Pool;
 use super::sigv4::Signer;
 use crate::util::https::{self, HttpsClient};
 
@@ -45,7 +47,7 @@ pub(crate) struct Upstream {
     pub(super) config: Config,
     pub(super) guard: Guard,
     /// The error if the certificates are unusable.
-    client: Result<HttpsClient, String>,
+    pool: Result<Pool, String>,
     signer: Option<Arc<Signer>>,
 }
 
@@ -53,10 +55,14 @@ impl Upstream {
     pub(super) fn new(config: Config) -> Self {
         let Config { settings, tls, egress, access_key } = &config;
         let url = settings.url.parse::<Uri>().map_err(|error| error.to_string());
-        let build = if egress.use_proxy { https::proxied_client } else { https::client };
-        let client = url.and_then(|url| build(&url, tls));
+        let tcp = if egress.use_proxy { ProxyConnector::from_env() } else { ProxyConnector::direct() };
+        let pool = url.and_then(|url| https::connector(&url, tls, tcp)).map(Pool::new);
         let signer = egress.sigv4.clone().map(|scope| Arc::new(Signer::new(scope, access_key.clone())));
-        Self { guard: Guard::new(settings.name.clone(), settings.breaker), client, signer, config }
+        Self { guard: Guard::new(settings.name.clone(), settings.breaker), pool, signer, config }
+    }
+
+    fn client(&self) -> Result<HttpsClient, Error> {
+        self.pool.as_ref().map(Pool::client).map_err(|why| Error::Failed(why.clone()))
     }
 
     pub(super) async fn send(&self, url: Uri, mut request: Request<Body>) -> Result<Response<Body>, Error> {
@@ -65,7 +71,7 @@ impl Upstream {
         // The client sets `Host` from the URL, and the listener has already handled `Expect`.
         request.headers_mut().remove(header::HOST);
         request.headers_mut().remove(header::EXPECT);
-        let client = self.client.clone().map_err(Error::Failed)?;
+        let client = self.client()?;
         let limit = Duration::from_millis(self.config.settings.timeout_ms);
         // The call outlives a caller that gives up. Otherwise a caller with a shorter timeout than the
         // upstream's would keep the breaker from ever seeing a failure.
@@ -82,7 +88,7 @@ impl Upstream {
         mut request: Request<Body>,
     ) -> Result<Response<Vec<u8>>, Error> {
         *request.uri_mut() = resolve(&self.config.settings.url, target)?;
-        let client = self.client.as_ref().map_err(|why| Error::Failed(why.clone()))?;
+        let client = self.client()?;
         let limit = Duration::from_millis(self.config.settings.timeout_ms);
         if let Some(signer) = &self.signer {
             request = signer.sign(request, limit).await?;

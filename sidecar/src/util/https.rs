@@ -15,30 +15,35 @@ use rustls::{ClientConfig, RootCertStore};
 /// otherwise close a connection just as a request is sent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
+pub(crate) type Connector = HttpsConnector<ProxyConnector>;
 /// A pooling HTTP/1.1 client.
-pub(crate) type HttpsClient = Client<HttpsConnector<ProxyConnector>, Body>;
+pub(crate) type HttpsClient = Client<Connector, Body>;
 
 /// Builds a client for `url`. Without a CA in `tls`, an `https` server is verified with the system's CA bundle.
 pub(crate) fn client(url: &Uri, tls: &Tls) -> Result<HttpsClient, String> {
-    build(url, tls, ProxyConnector::direct())
+    connector(url, tls, ProxyConnector::direct()).map(pooled)
 }
 
 /// Like [`client`], but follows `HTTPS_PROXY` and `NO_PROXY`.
 pub(crate) fn proxied_client(url: &Uri, tls: &Tls) -> Result<HttpsClient, String> {
-    build(url, tls, ProxyConnector::from_env())
+    connector(url, tls, ProxyConnector::from_env()).map(pooled)
 }
 
-fn build(url: &Uri, tls: &Tls, tcp: ProxyConnector) -> Result<HttpsClient, String> {
-    let connector = HttpsConnectorBuilder::new()
+pub(crate) fn connector(url: &Uri, tls: &Tls, tcp: ProxyConnector) -> Result<Connector, String> {
+    Ok(HttpsConnectorBuilder::new()
         .with_tls_config(tls_config(url, tls)?)
         .https_or_http()
         .enable_http1()
-        .wrap_connector(tcp);
-    Ok(Client::builder(TokioExecutor::new())
+        .wrap_connector(tcp))
+}
+
+/// Builds a client with a new, empty pool.
+pub(crate) fn pooled(connector: Connector) -> HttpsClient {
+    Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
         .http1_max_buf_size(64 << 10)
-        .build(connector))
+        .build(connector)
 }
 
 fn tls_config(url: &Uri, tls: &Tls) -> Result<ClientConfig, String> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::Request;
+use axum::extract::{ConnectInfo, Request};
 use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -90,6 +90,45 @@ fn a_failing_and_recovering_upstream_drives_the_breaker_through_every_state() {
         assert_eq!(breaker(member)["state"], afterward);
     }
     assert_eq!(count(&round(StatusCode::OK), 200), 20);
+}
+
+#[test]
+fn a_busy_connection_is_replaced_and_a_call_under_way_continues() {
+    let released = watch::Sender::new(false);
+    let watched = released.subscribe();
+    let predict = move || async move {
+        Body::from_stream(futures::stream::once(async move {
+            watched.clone().wait_for(|released| *released).await.map(|_| "late")
+        }))
+    };
+    let peer = |ConnectInfo(peer): ConnectInfo<SocketAddr>| async move { peer.to_string() };
+    let router = Router::new().route("/predict", get(predict)).route("/peer", get(peer));
+    let server = Server::with(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let service = router.into_make_service_with_connect_info::<SocketAddr>();
+        tokio::spawn(async move { axum::serve(listener, service).await });
+        address
+    });
+    let group = agent(&json!([{"name": "ml", "url": server.url(), "timeoutMs": 60_000}])).running();
+    let member = &group.all[0];
+    let connection = || {
+        let reply = member.call("GET", "/v1/upstreams/ml/peer", "");
+        assert_eq!(reply.status, 200, "{reply:?}");
+        reply.body
+    };
+
+    let slow = concurrently(member.api(), 1, || {
+        until("the slow call is under way", || breaker(member)["inFlight"] == 1);
+        until("a connection is reused", || {
+            let previous = connection();
+            connection() == previous
+        });
+        let first = connection();
+        until("the connection is replaced", || connection() != first);
+        released.send_replace(true);
+    });
+    assert!(slow[0].status == 200 && slow[0].body.contains("late"), "{slow:?}");
 }
 
 #[test]
