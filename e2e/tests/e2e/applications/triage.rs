@@ -1,0 +1,119 @@
+//! The local part of the triage guide, as written. It installs the packages and downloads the model.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
+use decree_e2e::parts::Parts;
+use decree_e2e::parts::progress::Progress;
+use serde_json::json;
+
+use super::session::{Session, until};
+use super::{problems, programs, restore_second_agent, run, send};
+
+pub(crate) const GUIDE: &str = include_str!("../../../../docs/examples/triage/README.md");
+pub(crate) const CLUSTER_HEADING: &str = "Run it on Kubernetes";
+const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
+
+/// Copies the example into the terminal's checkout, and returns the copy's path.
+pub(crate) fn copy_example(terminal: &Terminal) -> Result<PathBuf> {
+    let copy = terminal.example().with_file_name("triage");
+    fs::create_dir(&copy)?;
+    for entry in Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples/triage").read_dir()? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            fs::copy(entry.path(), copy.join(entry.file_name()))?;
+        }
+    }
+    Ok(copy)
+}
+
+#[test]
+#[ignore = "needs ruff, and downloads ONNX Runtime and MiniLM: cargo verify --full"]
+fn tickets_are_decided_as_the_guide_says() -> Result<()> {
+    let mut terminal = Terminal::new(&programs()?, "")?;
+    let example = copy_example(&terminal)?;
+    let (local, _) = GUIDE.split_once(CLUSTER_HEADING).context("find the guide's second part")?;
+    let steps = tutorial::steps(local);
+    let [Step::Run(install), Step::Run(start), requests @ ..] = steps.as_slice() else {
+        bail!("the guide does not begin with an installation and a start");
+    };
+    ensure!(terminal.run(Command::new("sh"), install)?.code == Some(0), "the installation failed");
+
+    let start = start.replace("decree dev", "exec decree dev --listen=0 --start-timeout=90");
+    let mut shell = terminal.command(Command::new("sh"), &start);
+    let mut session = Session::of_command(&mut shell, &example.join(".decree"), true)?.ready()?;
+    follow(&mut terminal, &session, requests)?;
+    check_bad_input(&session)?;
+    check_recovery(&session)?;
+    ensure!(session.interrupt()? && !session.output().contains("DIVERGED"), "the copies differ");
+    lint(&example)
+}
+
+fn follow(terminal: &mut Terminal, session: &Session, steps: &[Step<'_>]) -> Result<()> {
+    let mut output = String::new();
+    for step in steps {
+        match step {
+            Step::Run(script) => {
+                // The model's reads can be stale, and a reader is slower than this test.
+                session.settled()?;
+                let script = script
+                    .replace("http://localhost:8080", &session.front("rules")?)
+                    .replace("http://localhost:8081", &session.front("model")?);
+                let result = terminal.run(Command::new("sh"), &script)?;
+                ensure!(result.code == Some(0), "{result:?}");
+                output = result.stdout;
+            }
+            Step::Expect(shown) => tutorial::ensure_shown(shown, &output)?,
+            Step::Interrupt => bail!("the guide stops the engine early"),
+        }
+    }
+    Ok(())
+}
+
+fn check_bad_input(session: &Session) -> Result<()> {
+    let own_match = json!({"match": {"team": "billing", "score": 1}}).to_string();
+    let decision = send(&session.front("rules")?, "POST", "/tickets", &JSON, &own_match)?.json()?;
+    ensure!(decision["queue"] == "manual" && decision["match"].is_null(), "{decision}");
+    for (body, status) in [(r#"{"team": "a", "vector": [1]}"#, 502), (r#"{"text": "no team"}"#, 422)] {
+        let reply = send(&session.front("model")?, "POST", "/examples", &JSON, body)?;
+        ensure!(reply.status == status, "{reply:?}");
+    }
+    Ok(())
+}
+
+/// Restores one copy of each class from a snapshot.
+fn check_recovery(session: &Session) -> Result<()> {
+    let states =
+        || session.settled()?.iter().map(|(agent, _)| agent.get("/state")).collect::<Result<Vec<_>>>();
+    let before = states()?;
+    restore_second_agent(session)?;
+    let model = session.agents()?.pop().context("find a copy of the model")?;
+    let has = |pointer: &str| Ok(model.status()?.pointer(pointer).and_then(serde_json::Value::as_u64));
+    send(&format!("http://{}", model.api), "POST", "/v1/snapshots", &[], "")?;
+    until("the model's snapshot", || has("/snapshots/newest/position"))?;
+    model.kill()?;
+    until("the model's restore", || has("/snapshots/restored"))?;
+
+    let mut after = states()?;
+    ensure!(after == before, "a restore changed the state");
+    after.dedup();
+    ensure!(after.len() == 2, "the copies of a class differ");
+    for agent in session.agents()? {
+        until("the warnings to clear", || Ok(problems(&agent)?.is_empty().then_some(())))?;
+    }
+    Ok(())
+}
+
+fn lint(example: &Path) -> Result<()> {
+    let parts = Parts::locate()?;
+    parts.ensure_python_tools(&Progress::new())?;
+    let ruff = parts.python_tools.join("bin/ruff");
+    run(Command::new(&ruff).arg("check").current_dir(example))?;
+    run(Command::new(&ruff).args(["format", "--check"]).current_dir(example))?;
+    let mut mypy = Command::new(example.join(".venv/bin/python"));
+    mypy.args(["-m", "mypy"]).env("PYTHONPATH", &parts.python_tools).envs(parts.mypy_cache("triage"));
+    run(mypy.current_dir(example)).map(drop)
+}
