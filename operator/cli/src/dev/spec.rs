@@ -277,6 +277,8 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
             );
         }
     }
+    // Several classes can cause the same notice.
+    notices.dedup();
     spec.consensus_group = Some(ConsensusGroupRef { name: "local".into() });
     if let Some(snapshots) = &mut spec.snapshots {
         snapshots.trim_log = false;
