@@ -1,7 +1,8 @@
-//! The recipes for agent frameworks and Drools, started with the commands in their README.
+//! The recipes for agent frameworks, MCP and Drools, started with the commands in their README.
 
 mod conversations;
 mod java;
+mod mcp;
 
 use std::collections::BTreeSet;
 use std::fs;
