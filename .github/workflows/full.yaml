@@ -23,6 +23,7 @@ jobs:
           - faults
           - upgrades
           - newest-kubernetes
+          - day
     uses: ./.github/workflows/ci.yaml
     with:
       shard: ${{ matrix.shard }}

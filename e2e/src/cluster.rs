@@ -42,7 +42,7 @@ pub const OPERATOR_NAMESPACE: &str = "decree-system";
 pub const OPERATOR: &str = "decree";
 
 /// The address of the switch: the API server and DNS listen there.
-pub(crate) const SWITCH: &str = "10.77.0.1";
+pub const SWITCH: &str = "10.77.0.1";
 pub(crate) const POD_RANGE: &str = "10.78.0.0/16";
 pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
 pub(crate) const KUBERNETES_SERVICE: &str = "10.96.0.1";

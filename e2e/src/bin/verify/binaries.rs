@@ -59,9 +59,9 @@ impl Binary {
         self.tests.extend(repeated);
     }
 
-    /// Moves those runs to a copy.
-    pub(crate) fn take_newest(&mut self) -> Self {
-        let tests = self.tests.extract_if(.., |test| test.is_on_newest).collect();
+    /// Moves the tests that `wanted` accepts to a copy.
+    pub(crate) fn take(&mut self, wanted: impl Fn(&Test) -> bool) -> Self {
+        let tests = self.tests.extract_if(.., |test| wanted(test)).collect();
         Self { tests, ..self.clone() }
     }
 }

@@ -123,7 +123,10 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results
         let needs_kubernetes = tests(&binaries).iter().any(|test| test.stage.needs_kubernetes());
         fetch_parts(&cluster, progress, selected, needs_kubernetes)?;
     }
-    let on_newest: Vec<Binary> = binaries.iter_mut().map(Binary::take_newest).collect();
+    let on_newest: Vec<Binary> =
+        binaries.iter_mut().map(|binary| binary.take(|test| test.is_on_newest)).collect();
+    let long: Vec<Binary> =
+        binaries.iter_mut().map(|binary| binary.take(|test| test.name.starts_with(shard::DAY))).collect();
     let nextest = &Nextest::prepare(&cluster, progress)?;
     let runner = Runner {
         cluster: &cluster,
@@ -135,6 +138,9 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results
     };
     let is_temporary = arguments.bed.is_none();
     let result = run_stages(&runner, is_temporary, selection.full && selection.filter.is_none());
+    // On one cluster, so that no other test affects their times.
+    let long = run_stages(&Runner { binaries: &long, ..runner.clone() }, is_temporary, false);
+    let result = all([result, long]);
     if tests(&on_newest).is_empty() {
         return result;
     }
@@ -236,6 +242,9 @@ fn fetch_parts(
     if selected("installation::images::") {
         install::build_with_podman(cluster, progress)?;
     }
+    if selected("serial::triage::") {
+        cluster.parts().ensure_triage(progress)?;
+    }
     if selected("guarantees::traces::") {
         cluster.parts().ensure_jaeger(progress)?;
     }
@@ -249,6 +258,7 @@ fn fetch_parts(
         "guarantees::exactly_once::",
         "serial::backup::",
         "serial::brokers::",
+        shard::DAY,
         "serial::pulsar::",
         "serial::upgrade::",
     ];

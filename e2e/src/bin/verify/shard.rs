@@ -21,7 +21,12 @@ pub(crate) enum Shard {
     Upgrades,
     /// Handovers on the newest Kubernetes
     NewestKubernetes,
+    /// A day of production in half an hour, on Raft and on Kafka
+    Day,
 }
+
+/// How the names of the long tests begin. They report times, so each needs the machine to itself.
+pub(crate) const DAY: &str = "serial::day::every_write";
 
 /// Tests that are not in their stage's shard, by the start of their titles. The first match applies.
 pub(crate) const BY_PREFIX: &[(&str, Shard)] = &[
@@ -31,6 +36,7 @@ pub(crate) const BY_PREFIX: &[(&str, Shard)] = &[
     ("guarantees::handover::", Shard::State),
     ("guarantees::snapshots::", Shard::State),
     ("newest_kubernetes::", Shard::NewestKubernetes),
+    (DAY, Shard::Day),
     ("serial::group_", Shard::RaftFaults),
     ("serial::upgrade::", Shard::Upgrades),
 ];

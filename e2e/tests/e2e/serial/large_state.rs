@@ -2,7 +2,7 @@
 //! never retried. `DECREE_STATE_MIB` sets another size. The test needs ten times that on disk.
 
 #[path = "../../../benches/large_state/application.rs"]
-mod application;
+pub(super) mod application;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,0 +1,57 @@
+//! The model and the webhook. They run in the test's process, where no incident affects them.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use decree_e2e::cluster::SWITCH;
+use hyper::http::request::Parts;
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+
+use super::server::{self, Handler};
+
+const MODEL_TIME: Duration = Duration::from_millis(100);
+
+pub(super) struct Services {
+    pub(super) url: String,
+    pub(super) received: Arc<Received>,
+    _runtime: Runtime,
+}
+
+#[derive(Default)]
+pub(super) struct Received {
+    /// The payment's ID in each call to the model. The call's index is its score, so no two scores are equal.
+    pub(super) calls: Mutex<Vec<String>>,
+    /// The idempotency key and the body of each request to the webhook.
+    pub(super) events: Mutex<Vec<(String, String)>>,
+}
+
+impl Services {
+    pub(super) fn start() -> Result<Self> {
+        let listener = TcpListener::bind((SWITCH, 0))?;
+        let url = format!("http://{}", listener.local_addr()?);
+        let received = Arc::new(Received::default());
+        Ok(Self { url, _runtime: server::start(listener, Arc::clone(&received))?, received })
+    }
+}
+
+impl Handler for Received {
+    fn handle(&self, head: &Parts, body: &str) -> Result<(u16, String)> {
+        match head.uri.path() {
+            "/score" => {
+                std::thread::sleep(MODEL_TIME);
+                let mut calls = self.calls.lock();
+                calls.push(body.to_owned());
+                Ok((200, (calls.len() - 1).to_string()))
+            }
+            "/events" => {
+                let key = head.headers.get("idempotency-key").context("find the key")?.to_str()?;
+                self.events.lock().push((key.to_owned(), body.to_owned()));
+                Ok((200, String::new()))
+            }
+            path => bail!("no route for {path}"),
+        }
+    }
+}
