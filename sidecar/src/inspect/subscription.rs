@@ -36,6 +36,10 @@ pub struct EventList {
     pub refused: Vec<ListedEvent>,
     /// The number of earlier refused events that are no longer listed.
     pub unlisted: u64,
+    /// The number of this agent's events that wait for a majority of its class. They are not in the log yet.
+    pub unconfirmed: u64,
+    /// Why no events have reached the log for some time.
+    pub unconfirmed_problem: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +114,7 @@ pub(crate) async fn list_events(
         waiting,
         unlisted: active.still_refused().saturating_sub(refused.len() as u64),
         refused: refused.collect(),
+        ..EventList::default()
     })
 }
 

@@ -9,6 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
+use crate::wait::until;
 use fixture::{Engine, report};
 
 #[test]
@@ -63,4 +64,19 @@ fn assert_metric(engine: &Engine, name: &str, value: u64) {
         metrics.lines().any(|line| line.starts_with(&start) && line.ends_with(&end)),
         "{name}: {metrics}"
     );
+}
+
+#[test]
+fn an_event_is_counted_while_it_waits_for_a_majority() {
+    let mut engine = Engine::new(2, None, |_| {}).running();
+    let list = |engine: &Engine| engine.members.all[0].call("GET", "/v1/subscriptions/pay", "").json();
+    engine.until_sender();
+    engine.members.all[1].application.diverge();
+    // The first agent confirms events alone until it has heard from the second.
+    until("an event waits", || {
+        engine.write(1);
+        list(&engine)["unconfirmed"].as_u64() > Some(1)
+    });
+    engine.members.all[1].restart_application();
+    engine.until("the events are confirmed", |engine| list(engine)["unconfirmed"] == 0);
 }

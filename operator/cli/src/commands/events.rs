@@ -104,8 +104,14 @@ fn count(events: u64) -> String {
 
 fn describe(list: &EventList) -> String {
     let refused = list.refused.len() as u64 + list.unlisted;
-    let mut text =
-        format!("Subscription {}: {} waiting, {refused} refused\n", list.subscription, list.backlog);
+    let waiting = list.backlog + list.unconfirmed;
+    let mut text = format!("Subscription {}: {waiting} waiting, {refused} refused\n", list.subscription);
+    if list.unconfirmed > 0 {
+        text += &format!("Not yet confirmed by a majority of the agents: {}\n", count(list.unconfirmed));
+    }
+    if let Some(problem) = &list.unconfirmed_problem {
+        text += &format!("Stalled: {problem}\n");
+    }
     if let Some(problem) = &list.problem {
         let state = if list.stopped { "Stopped until --resume" } else { "Retrying" };
         text += &format!("{state}: {problem}\n");
@@ -136,4 +142,23 @@ fn row(event: &ListedEvent, state: String) -> [String; 6] {
         state,
         excerpt(&event.excerpt, EXCERPT_LENGTH),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_that_wait_for_a_majority_count_as_waiting() {
+        let list =
+            json!({"subscription": "pay", "backlog": 1, "unconfirmed": 2, "unconfirmedProblem": "a tie"});
+        let text = describe(&serde_json::from_value(list).unwrap());
+        let expected = [
+            "Subscription pay: 3 waiting, 0 refused",
+            "Not yet confirmed by a majority of the agents: 2 events",
+            "Stalled: a tie",
+            "Not listed: 1 waiting, 0 refused",
+        ];
+        assert_eq!(text.lines().collect::<Vec<_>>(), expected);
+    }
 }

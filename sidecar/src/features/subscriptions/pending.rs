@@ -73,6 +73,11 @@ impl Pending {
         }
     }
 
+    /// The number of a subscription's events.
+    pub(super) fn count(&self, name: &str) -> u64 {
+        self.queues.get(name).map_or(0, |queue| queue.events.len() as u64)
+    }
+
     /// Every event, with the name of its subscription.
     pub(super) fn events(&self) -> Vec<(String, Event)> {
         let named = self.queues.iter().flat_map(|(name, queue)| std::iter::repeat(name).zip(&queue.events));

@@ -49,6 +49,14 @@ pub(crate) struct SendFailure {
     pub(super) is_stalled: bool,
 }
 
+/// A subscription's events that this agent has and the log does not.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Unconfirmed {
+    pub(crate) count: u64,
+    /// Why they have not been appended for some time.
+    pub(crate) problem: Option<String>,
+}
+
 /// The replica's side.
 impl State {
     /// Forgets what was read ahead of the replica if the log has entered another epoch.
@@ -243,10 +251,17 @@ impl State {
         if let Some(failure) = failure {
             report.problem = Some(failure.why);
             report.next_event = active.controls.as_ref().and(active.next_event());
-        } else if !report.drained {
-            report.problem = self.append_problems.get(name).cloned();
+        } else {
+            report.problem = self.unconfirmed(name, active).problem;
         }
         report
+    }
+
+    pub(crate) fn unconfirmed(&self, name: &str, active: &ActiveSubscription) -> Unconfirmed {
+        if self.pending.is_drained(name, active.cursor) {
+            return Unconfirmed::default();
+        }
+        Unconfirmed { count: self.pending.count(name), problem: self.append_problems.get(name).cloned() }
     }
 
     /// Why the subscription's next event is not sent, as far as this agent knows.

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::state::ApiState;
 use crate::agent::Agent;
 use crate::features::subscriptions::requests::{Accepted, Error, Requests};
-use crate::features::subscriptions::state::SendFailure;
+use crate::features::subscriptions::state::{SendFailure, Unconfirmed};
 use crate::inspect::list_events;
 use crate::protocol::subscriptions::ledger::ActiveSubscription;
 use crate::server::problem::Problem;
@@ -31,10 +31,12 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let Path(name) = name.map_err(|error| Problem::bad_request(error.body_text()))?;
     let engine = state.agent.require_engine()?;
-    let (active, failure) = find(&state.agent, &name).await?;
+    let Found { active, failure, unconfirmed } = find(&state.agent, &name).await?;
     let _slot = state.inspection()?;
     let list = list_events(&*engine.log, &name, &active, failure).await;
-    let list = list.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let mut list = list.map_err(|error| Problem::unavailable(error.to_string()))?;
+    list.unconfirmed = unconfirmed.count;
+    list.unconfirmed_problem = unconfirmed.problem;
     state.budget.reserve_response(Json(list).into_response()).await
 }
 
@@ -65,7 +67,14 @@ pub(super) async fn request(
     }
 }
 
-async fn find(agent: &Agent, name: &str) -> Result<(ActiveSubscription, Option<SendFailure>), Problem> {
+/// A subscription's state at one moment, so that no event is counted twice.
+struct Found {
+    active: ActiveSubscription,
+    failure: Option<SendFailure>,
+    unconfirmed: Unconfirmed,
+}
+
+async fn find(agent: &Agent, name: &str) -> Result<Found, Problem> {
     let subscriptions = &agent.features().subscriptions;
     subscriptions.wait_for_session(name).await;
     let state = subscriptions.state();
@@ -78,5 +87,9 @@ async fn find(agent: &Agent, name: &str) -> Result<(ActiveSubscription, Option<S
             "ask an active agent of class {class} that can read the log"
         )));
     }
-    Ok((active.clone(), state.send_failure(name, active)))
+    Ok(Found {
+        active: active.clone(),
+        failure: state.send_failure(name, active),
+        unconfirmed: state.unconfirmed(name, active),
+    })
 }

@@ -30,9 +30,15 @@ fn subscription(engine: &EngineName, list: &EventList) -> Markup {
         @if let Some(problem) = &list.problem {
             (notice(Tone::Warning, if list.stopped { "Stopped" } else { "Retrying" }, problem))
         }
+        @if let Some(problem) = &list.unconfirmed_problem {
+            (notice(Tone::Warning, "Stalled", problem))
+        }
+        @if list.unconfirmed > 0 {
+            p { "Not yet confirmed by a majority of the agents: " (list.unconfirmed) }
+        }
         @if !rows.0.is_empty() {
             (table(&COLUMNS, rows))
-        } @else if hidden + list.unlisted == 0 {
+        } @else if hidden + list.unlisted + list.unconfirmed == 0 && list.unconfirmed_problem.is_none() {
             p.muted { "Every event has been delivered." }
         }
         @if hidden + list.unlisted > 0 {

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::engine::{Application, CLASS, Engine, NAME, class_settings, settings, wait};
 use crate::features::subscriptions::quorum::Quorum;
-use crate::features::subscriptions::state::State;
+use crate::features::subscriptions::state::{State, Unconfirmed};
 use crate::log::{Log, NewEntry};
 use crate::protocol::subscriptions::ledger::Ledger;
 
@@ -86,9 +86,15 @@ async fn neither_a_tied_nor_a_minority_digest_leaves() {
     assert!(report.sender && report.events == 0, "{report:?}");
     assert!(report.problem.unwrap().contains("no majority"));
     assert!(!engine.agents[0].subscriptions.state().has_appended(cause));
+    let unconfirmed = |engine: &Engine| {
+        let state = engine.agents[0].subscriptions.state();
+        state.unconfirmed(NAME, state.ledger.get(NAME).unwrap())
+    };
+    assert_eq!(unconfirmed(&engine), Unconfirmed { count: 1, problem: engine.agents[0].report().problem });
 
     engine.add_agent(1, Position(0));
     wait(20).await;
+    assert_eq!(unconfirmed(&engine), Unconfirmed::default());
     let later = engine.propose().await;
     wait(20).await;
     assert_eq!(engine.posted(), [cause, later]);
