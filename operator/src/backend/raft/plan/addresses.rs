@@ -7,9 +7,12 @@
 use std::collections::BTreeMap;
 
 use decree_wire::group::{Genesis, MemberId};
-use decree_wire::member::{Member, Place};
+use decree_wire::member::{Member, Place, Role};
 
 use crate::backend::raft::facts::Facts;
+
+/// Sidecars below this protocol level ignore the address of a member that their log lacks.
+const REJOIN_LEVEL: u32 = 21;
 
 /// Members with outdated peer addresses, and the addresses to send them. Members in contact with a leader get
 /// them from the log instead.
@@ -23,11 +26,25 @@ pub(super) fn address_updates(
         responses.filter_map(|(pod, response)| Some((response.id, pod.place.as_ref()?))).collect();
     let unreachable = facts.responses(genesis).filter(|(_, response)| !is_reachable(response.id));
     let updates = unreachable.filter_map(|(pod, response)| {
-        let moved = moved(response, &current);
+        let mut moved = moved(response, &current);
+        moved.extend(unknown_leader(facts, genesis, response));
         let is_known = moved.iter().all(|(id, place)| response.places.get(id) == Some(place));
         (!is_known).then(|| (pod.name.clone(), moved))
     });
     updates.collect()
+}
+
+/// The leader of this member's term, if its log lacks that leader. A member that was restored from an older disk gets no
+/// more entries, and must ask the leader before it can rejoin.
+fn unknown_leader(facts: &Facts, genesis: &Genesis, response: &Member) -> Option<(MemberId, Place)> {
+    if response.level < REJOIN_LEVEL {
+        return None;
+    }
+    let known = &response.membership.as_ref()?.members;
+    let (pod, leader) = facts.responses(genesis).find(|(_, other)| {
+        other.role == Role::Leader && other.term == response.term && !known.contains_key(&other.id)
+    })?;
+    Some((leader.id, pod.place.clone()?))
 }
 
 /// The peers whose current location differs from the one in this member's log.

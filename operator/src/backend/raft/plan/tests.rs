@@ -351,6 +351,20 @@ fn an_unreachable_member_is_sent_the_leaders_new_pod() {
 }
 
 #[test]
+fn an_unreachable_member_is_sent_a_leader_that_its_restored_log_lacks() {
+    let mut facts = group(&[1, 2, 3], &[]);
+    facts.member(3).membership.as_mut().unwrap().members.remove(&MemberId(1));
+    facts.member(3).level = decree_wire::PROTOCOL_LEVEL;
+    assert_eq!(plan(&facts).tells, [], "it is only catching up");
+    facts.other(3).seen_ms = Some(10_000);
+    let places = BTreeMap::from([(MemberId(1), facts.pod(1).place.clone().unwrap())]);
+    assert_eq!(plan(&facts).tells, [("opa-3".to_owned(), places)]);
+    assert!(plan(&facts).alerts.iter().any(|alert| alert.reason == "BelowVoters"));
+    facts.member(3).level = 20;
+    assert_eq!(plan(&facts).tells, [], "an older sidecar would be told again and again");
+}
+
+#[test]
 fn a_terminating_voter_keeps_voting_until_a_learner_replaces_it() {
     let mut facts = group(&[1, 2, 3], &[4]);
     facts.pod(3).ending = true;
