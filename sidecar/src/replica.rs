@@ -74,6 +74,7 @@ pub use handle::Handle;
 pub(crate) use handle::history_writer::HistoryWriter;
 pub(crate) use handle::journal_reader::JournalReader;
 pub use journal::Error;
+pub(crate) use journal::owner::invalidate_journals;
 pub(crate) use journal::transfer::decode_window_record;
 pub(crate) use journal::{Journal, crash, fuzz};
 use monitor::Monitor;
@@ -132,7 +133,7 @@ impl Replica {
         let monitor = self.monitor.run(Arc::clone(&self.apply_loop.context.log), self.apply_loop.end.clone());
         tokio::select! {
             biased;
-            () = monitor => Ok(()),
+            failed = monitor => failed,
             ended = Box::pin(self.apply_loop.run(stop)) => ended,
         }
     }

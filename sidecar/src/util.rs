@@ -35,3 +35,14 @@ pub(crate) fn is_json(content_type: &str) -> bool {
     let media = content_type.split(';').next().unwrap_or_default().trim();
     media.rsplit(['/', '+']).next().is_some_and(|format| format.eq_ignore_ascii_case("json"))
 }
+
+/// A duration such as "about 8 hours". It changes rarely, because each change to a trouble causes a status write.
+pub(crate) fn rounded_duration(milliseconds: u64) -> String {
+    for (unit, length) in [("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000)] {
+        let count = milliseconds.saturating_add(length / 2) / length;
+        if count > 1 {
+            return format!("about {count} {unit}");
+        }
+    }
+    format!("about {} seconds", (milliseconds + 5000) / 10_000 * 10)
+}

@@ -12,12 +12,13 @@
 //! | Module | Role |
 //! | --- | --- |
 //! | `append`, `sequencer`, `reader`, `read_index` | Appending and reading |
+//! | `clock` | The time of new entries, checked against the voters' clocks |
 //! | `member` | The local member, and the API through which the operator manages it |
 //! | `storage` | The member ID, log store, state machine and disk watermark |
 //! | `transport` | Raft RPCs |
 //! | `peers` | HTTP/2 over mutual TLS, and certificate renewal |
 //! | `membership` | Membership changes, and static groups without an operator |
-//! | `recovery` | Recovery from quorum loss |
+//! | `recovery` | Recovery from quorum loss, and from a stale disk |
 //! | `compaction` | Purging the log behind snapshots, and copying them between members without S3 |
 //! | `archive` | The log's copy in S3: uploads, the seal and restoring |
 //! | `read_only` | A log for exports, over the archive or a stopped member's disk |
@@ -42,6 +43,7 @@ use crate::util::task::erase;
 
 pub mod append;
 pub(crate) mod archive;
+pub(crate) mod clock;
 pub mod codec;
 pub(crate) mod compaction;
 pub mod config;
@@ -72,14 +74,18 @@ use membership::{Change, leave};
 use mirror::status::MirrorStatus;
 use node::RaftNode;
 use reader::GroupReader;
+use recovery::fence::Fence;
 use recovery::isolation::IsolationTimer;
+use recovery::rejoin::Rejoin;
 use sequencer::Sequencer;
 use storage::disk::Disk;
+use storage::stale::Marker;
 use storage::state_machine::{Raft, SnapshotBound, StateMachine};
 use transport::addresses::{AddressBook, ResolvingTransport};
 use transport::handler::RpcHandler;
 use transport::network::Network;
 use transport::prefix::PrefixTransport;
+use transport::reversion::ReversionGuard;
 use transport::rpc::{self, RaftTransport, RpcEnvelope, RpcResponse};
 use types::{LogId, Member, MemberId};
 use view::View;
@@ -117,6 +123,10 @@ pub struct RaftLog {
     sequencer: Arc<Sequencer>,
     handler: RpcHandler,
     isolation: IsolationTimer,
+    reversions: Arc<ReversionGuard>,
+    fence: Arc<Fence>,
+    /// Canceled once the process must restart to set a stale store aside.
+    replaceable: CancellationToken,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -135,13 +145,22 @@ impl RaftLog {
     ) -> Result<Self, Error> {
         let Settings { election_timeout, heartbeat_interval } = settings;
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
-        let config = config::openraft(election_timeout, heartbeat_interval).map_err(|why| unusable(&why))?;
+        let mut config =
+            config::openraft(election_timeout, heartbeat_interval).map_err(|why| unusable(&why))?;
         let genesis =
             disk.genesis().cloned().ok_or_else(|| unusable(&"this disk is not assigned to a group"))?;
+        let marker = Marker::read(disk.folder(), &genesis, disk.last());
+        let marker = marker.map_err(|error| unusable(&format!("read the marker of a stale log: {error}")))?;
+        let fence = Arc::new(Fence::new(marker.map(|marker| marker.lost)));
+        config.enable_elect = !fence.is_fenced();
+        let reversions = Arc::new(ReversionGuard::new(transport));
         let addresses = AddressBook::default();
         let freeze = disk.freeze_state().clone();
-        let transport: Arc<dyn RaftTransport> =
-            Arc::new(ResolvingTransport { ask: transport, places: addresses.clone(), hold: freeze.clone() });
+        let transport: Arc<dyn RaftTransport> = Arc::new(ResolvingTransport {
+            ask: reversions.clone(),
+            places: addresses.clone(),
+            hold: freeze.clone(),
+        });
         let store = disk.store().clone();
         let monitor = disk.monitor().map_err(|e| unusable(&e))?;
         let snapshot_bound = SnapshotBound::default();
@@ -156,6 +175,11 @@ impl RaftLog {
         let raft = raft.map_err(|error| unusable(&error))?;
         let members = raft.server_metrics();
         addresses.set_lookup(move |id| members.borrow_watched().membership_config.get_node(&id).cloned());
+        let metrics = raft.metrics();
+        reversions.set_lookup(move |id, vote| {
+            let metrics = metrics.borrow_watched();
+            if metrics.vote == vote { *metrics.replication.as_ref()?.get(&id)? } else { None }
+        });
         let node = RaftNode {
             raft,
             store,
@@ -168,7 +192,8 @@ impl RaftLog {
             mirrored: MirrorStatus::default(),
             holders: SnapshotHolders::default(),
         };
-        let this = Self::run(node, settings);
+        let this = Self::run(node, settings, reversions, fence);
+        this.spawn_rejoin(disk);
         let count_elections = disk.metrics().clone().count(this.node.raft.clone());
         let stopped = this.stop.clone();
         this.tasks.spawn(erase(async move {
@@ -180,7 +205,21 @@ impl RaftLog {
         Ok(this)
     }
 
-    fn run(node: RaftNode, settings: Settings) -> Self {
+    fn spawn_rejoin(&self, disk: &Disk) {
+        let rejoin =
+            Rejoin { node: self.node.clone(), fence: self.fence.clone(), folder: disk.folder().to_owned() };
+        let replaceable = self.replaceable.clone();
+        let stop = self.stop.clone();
+        self.tasks.spawn(erase(async move {
+            let rejoining = async {
+                rejoin.run().await;
+                replaceable.cancel();
+            };
+            stop.run_until_cancelled(async { tokio::join!(rejoining, rejoin.reclaim_space()) }).await;
+        }));
+    }
+
+    fn run(node: RaftNode, settings: Settings, reversions: Arc<ReversionGuard>, fence: Arc<Fence>) -> Self {
         let node = Arc::new(node);
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
@@ -199,9 +238,25 @@ impl RaftLog {
                 () = leadership_transfer::on_disk_full(&task_node) => {}
             }
         }));
-        let handler = RpcHandler::new(node.clone(), sequencer.clone()).with_head(head.clone());
+        let handler = RpcHandler::new(node.clone(), sequencer.clone())
+            .with_head(head.clone())
+            .with_fence(fence.clone());
         let isolation = IsolationTimer::new(settings.election_timeout);
-        Self { settings, node, appends, head, sequencer, handler, isolation, tasks, stop }
+        let replaceable = CancellationToken::new();
+        Self {
+            settings,
+            node,
+            appends,
+            head,
+            sequencer,
+            handler,
+            isolation,
+            reversions,
+            fence,
+            replaceable,
+            tasks,
+            stop,
+        }
     }
 
     /// Returns the member ID, which is generated when the disk is initialized.
@@ -367,6 +422,9 @@ impl RaftLog {
                     .map_or_else(|| "the member was closed".into(), |e| e.to_string())
             }
             stopped = stopped => stopped,
+            () = self.replaceable.cancelled() => {
+                "its disk is stale, so the next start sets the log aside and joins as a new member".into()
+            }
         }
     }
 

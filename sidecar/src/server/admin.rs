@@ -13,11 +13,11 @@ use serde::Serialize;
 
 use decree_wire::heartbeat::Trouble;
 
-use crate::agent::Agent;
 use crate::agent::status::{self, Status};
+use crate::agent::{Agent, log_time};
 use crate::backend::raft::member::LocalMember;
 use crate::server::problem::Problem;
-use crate::telemetry::metrics::{register_in_flight, register_keyless, register_subscriptions};
+use crate::telemetry::metrics::{health, register_in_flight, register_keyless, register_subscriptions};
 
 mod drain_wait;
 mod startup_probe;
@@ -93,7 +93,13 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
                 register_keyless(registry, &engine.replica);
                 let is_overloaded = engine.proposer.overload_warning().is_some();
                 agent.metrics().queue().register(registry, engine.proposer.queued(), is_overloaded);
+                let is_disputed = engine.replica.history().is_disputed();
+                health::register_replica(registry, is_disputed, log_time::lead_ms(&engine.replica));
             }
+            if let Some(member) = agent.member() {
+                health::register_member(registry, member);
+            }
+            health::register_troubles(registry, agent.troubles());
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);
             register_subscriptions(registry, &agent.features().subscription_reports());

@@ -21,6 +21,7 @@ use crate::backend::raft::peers::rejection::{ByReason, Refusals};
 use crate::backend::raft::view::View;
 use crate::replica::{self, Progress};
 
+pub(crate) mod health;
 pub(crate) mod queue;
 mod recent;
 pub mod timed;

@@ -1,6 +1,8 @@
 //! Three sidecar processes on the Raft backend, without Kafka. All apply every acknowledged command once and
 //! in the same order, whichever member is killed.
 
+mod member_list;
+
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::TcpStream;

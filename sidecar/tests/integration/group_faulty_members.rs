@@ -1,23 +1,24 @@
-//! Faulty members: clocks that are an hour off, another engine's certificate, a deleted pod's certificate and
+//! Faulty members: clocks that are hours off, another engine's certificate, a deleted pod's certificate and
 //! a disk that rejects writes. The group stays available and reports rejected peers.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use decree_wire::delivery::format_time;
 use decree_wire::group::MemberId;
 use decree_wire::identity::Peer;
 use decree_wire::member::{HandOver, path};
+use jiff::Timestamp;
 
 use crate::support::authority::{When, peer};
 use crate::support::member::{Member, Members};
 use crate::support::operator::Operator;
 use crate::support::process::compile_library;
-use crate::wait::until;
+use crate::wait::{until, until_some};
 
-/// Adds `SKEW_SECONDS` to the wall clock only, so that durations are the same for all members.
+/// Adds the seconds in `SKEW_FILE` to the wall clock only, so that durations are the same for all members.
 const SKEWED_CLOCK: &str = r#"
+#include <fcntl.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -25,22 +26,104 @@ const SKEWED_CLOCK: &str = r#"
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = syscall(SYS_clock_gettime, clock, now);
-    const char *skew = getenv("SKEW_SECONDS");
-    if (result == 0 && clock == CLOCK_REALTIME && skew) now->tv_sec += atol(skew);
-    return result;
+    const char *path = getenv("SKEW_FILE");
+    if (result != 0 || clock != CLOCK_REALTIME || !path) return result;
+    char skew[32] = {0};
+    int file = open(path, O_RDONLY);
+    if (read(file, skew, sizeof skew - 1) > 0) now->tv_sec += atol(skew);
+    close(file);
+    return 0;
 }
 "#;
 const PER_LEADER: usize = 10;
-const MINUTE: Duration = Duration::from_secs(60);
+
+/// The wall clocks of a group's members.
+struct Clocks(tempfile::TempDir);
+
+impl Clocks {
+    /// The members must not be running yet.
+    fn install(members: &mut Members) -> Self {
+        let clocks = Self(tempfile::tempdir().unwrap());
+        let library = compile_library(clocks.0.path(), SKEWED_CLOCK).display().to_string();
+        for (n, member) in members.all.iter_mut().enumerate() {
+            let file = clocks.0.path().join(n.to_string()).display().to_string();
+            member.environment = vec![("LD_PRELOAD", library.clone()), ("SKEW_FILE", file)];
+            clocks.set_hours_ahead(n, 0);
+        }
+        clocks
+    }
+
+    fn set_hours_ahead(&self, n: usize, hours: i64) {
+        let new = self.0.path().join("new");
+        std::fs::write(&new, (hours * 3600).to_string()).unwrap();
+        std::fs::rename(new, self.0.path().join(n.to_string())).unwrap();
+    }
+}
+
+/// Commits a command, and returns its log time.
+fn stamp(member: &Member) -> Timestamp {
+    let id = uuid::Uuid::new_v4().to_string();
+    member.commit(&id, &id);
+    until("the command is applied", || member.application.received().contains(&id));
+    member.application.headers("decree-time").last().unwrap().parse().unwrap()
+}
+
+fn is_hours_ahead(time: Timestamp) -> bool {
+    time.duration_since(Timestamp::now()).as_hours() > 0
+}
+
+#[test]
+fn log_time_ignores_the_leaders_wrong_clock_and_follows_a_jump_of_all_clocks() {
+    let mut members = Members::new(3);
+    let clocks = Clocks::install(&mut members);
+    for member in &members.all {
+        // The founder must stay the leader.
+        member.reconfigure_group(|group| group.election_timeout_ms = 120_000);
+    }
+    clocks.set_hours_ahead(0, 3);
+    let members = members.running();
+    let leader = &members.all[0];
+    assert!(!is_hours_ahead(stamp(leader)), "the clock was wrong from the start");
+    for (hours, expected) in [(8, "a-1 is about 8 hours behind"), (-8, "a-1 is about 8 hours ahead")] {
+        clocks.set_hours_ahead(0, hours);
+        let first = stamp(leader);
+        assert!(!is_hours_ahead(first), "{first}");
+        until("log time passes", || stamp(leader) > first);
+        until("the report", || leader.trouble("ClockSkew").is_some_and(|why| why.contains(expected)));
+    }
+    for n in 0..3 {
+        clocks.set_hours_ahead(n, 8);
+    }
+    until("log time jumps", || is_hours_ahead(stamp(leader)));
+    until("the report ends", || leader.trouble("ClockSkew").is_none());
+}
+
+#[test]
+fn log_time_that_is_ahead_is_reported_across_a_restart_until_the_clock_reaches_it() {
+    const METRIC: &str = "decree_log_time_ahead_seconds";
+    let mut members = Members::new(1);
+    let clocks = Clocks::install(&mut members);
+    let mut members = members.running();
+    let member = &mut members.all[0];
+    clocks.set_hours_ahead(0, 8);
+    until("an only member follows its clock", || is_hours_ahead(stamp(member)));
+    clocks.set_hours_ahead(0, 0);
+    let report = until_some("the report", || member.trouble("LogTimeAhead"));
+    assert!(report.contains("about 8 hours ahead"), "{report}");
+    member.kill();
+    member.start();
+    until("the report after a restart", || !member.heal() && member.trouble("LogTimeAhead").is_some());
+    assert!(member.metric(METRIC) > Some(7.0 * 3600.0));
+    clocks.set_hours_ahead(0, 8);
+    assert_eq!((member.trouble("LogTimeAhead"), member.metric(METRIC)), (None, Some(0.0)));
+}
 
 #[test]
 fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
-    let folder = tempfile::tempdir().unwrap();
-    let library = compile_library(folder.path(), SKEWED_CLOCK).display().to_string();
     let mut members = Members::new(3);
-    for (n, skew) in [(0, "3600"), (1, "-3600")] {
-        members.all[n].environment = vec![("LD_PRELOAD", library.clone()), ("SKEW_SECONDS", skew.to_owned())];
-    }
+    let clocks = Clocks::install(&mut members);
+    clocks.set_hours_ahead(0, 1);
+    clocks.set_hours_ahead(1, -1);
     for n in 0..3 {
         members.certify_as(n, &peer(&members.all[n].pod), When::Today);
     }
@@ -64,9 +147,7 @@ fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
     assert_eq!(logs[0], logs[1]);
     assert_eq!(logs[0], logs[2]);
     assert!(logs[0].is_sorted(), "log time runs backwards: {:?}", logs[0]);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + 50 * MINUTE;
-    let ahead = format_time(i64::try_from(now.as_millis()).unwrap());
-    assert!(logs[0].last().unwrap() > &ahead, "no clock was ahead: {:?}", logs[0]);
+    until_some("the skew is reported", || members.all[members.leader()?].trouble("ClockSkew"));
 
     // A killed member also rejoins with its skewed clock.
     members.all[0].kill();

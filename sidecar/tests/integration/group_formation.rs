@@ -5,6 +5,7 @@ mod issued_certificates;
 mod large_log;
 mod recovery;
 mod retention;
+mod stale_disk;
 
 use std::net::SocketAddr;
 

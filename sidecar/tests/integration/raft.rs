@@ -15,6 +15,7 @@ mod openraft_guards;
 mod pipelining;
 mod recover;
 mod slow_disk;
+mod stale_disk;
 mod store;
 mod trim;
 mod wire_format;

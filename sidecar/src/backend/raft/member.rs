@@ -15,12 +15,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::raft::RaftLog;
+use crate::backend::raft::membership::roster::Roster;
+use crate::backend::raft::peers::validity::Validity;
 use crate::backend::raft::storage::disk::Disk;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::types::Member;
 use crate::log::Error;
 
 mod error;
+mod health;
 mod report;
 pub mod routes;
 
@@ -40,6 +43,8 @@ struct Inner {
     /// Set once the log is open.
     opened: watch::Sender<bool>,
     wait_reason: Mutex<Option<Trouble>>,
+    roster: Mutex<Option<Roster>>,
+    certificate: Mutex<Option<Validity>>,
     restore_requests: RestoreRequests,
     /// Canceled when the process must restart to enter a new incarnation.
     restart: CancellationToken,
@@ -58,6 +63,8 @@ impl LocalMember {
             log: OnceLock::new(),
             opened: watch::Sender::new(false),
             wait_reason: Mutex::default(),
+            roster: Mutex::default(),
+            certificate: Mutex::default(),
             restore_requests: RestoreRequests::default(),
             restart: CancellationToken::new(),
             released: CancellationToken::new(),
@@ -194,6 +201,29 @@ impl LocalMember {
     /// Waits until [`Self::release`] is called.
     pub async fn released(&self) {
         self.0.released.cancelled().await;
+    }
+
+    /// Whether the member has found that its disk lacks entries that it acknowledged.
+    pub(super) fn is_stale(&self) -> bool {
+        self.log().is_some_and(|log| log.fence.is_fenced())
+    }
+
+    /// How the group differs from its list of members. `None` unless it is a static group.
+    pub(crate) fn roster(&self) -> Option<Roster> {
+        self.0.roster.lock().clone()
+    }
+
+    pub(super) fn set_roster(&self, roster: Roster) {
+        *self.0.roster.lock() = Some(roster);
+    }
+
+    /// The validity of the member's certificate. `None` if the operator issues and renews it.
+    pub(crate) fn certificate(&self) -> Option<Validity> {
+        *self.0.certificate.lock()
+    }
+
+    pub(crate) fn set_certificate(&self, validity: Option<Validity>) {
+        *self.0.certificate.lock() = validity;
     }
 
     /// Sets or clears the user-facing report of what the member is waiting for.

@@ -13,6 +13,7 @@ use super::view::{MemberProgress, View, view};
 pub(crate) mod discovery;
 pub mod holders;
 pub mod leave;
+pub(crate) mod roster;
 pub(crate) mod static_group;
 mod static_plan;
 

@@ -23,6 +23,7 @@ pub mod rejection;
 pub mod server;
 mod tasks;
 mod trust;
+pub(crate) mod validity;
 mod verifier;
 
 /// Maximum body size in either direction. Fits the largest record plus its envelope.

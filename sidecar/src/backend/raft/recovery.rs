@@ -14,8 +14,10 @@ use super::storage::genesis::Genesis;
 use super::storage::log_store::{self, OfflineStore};
 use super::types::{Member, MemberId};
 
+pub(crate) mod fence;
 pub mod freeze;
 pub mod isolation;
+pub(crate) mod rejoin;
 pub mod restore;
 
 #[doc(hidden)]

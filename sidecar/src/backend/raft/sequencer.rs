@@ -13,12 +13,12 @@ use openraft::errors::ClientWriteError;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use super::clock::GroupClock;
 use super::codec::{self, DecodedPayload};
 use super::node::RaftNode;
 use super::transport::rpc::ProposeResult;
 use super::types::{Fatal, Proposal, TypeConfig};
 use crate::protocol::note::{Content, Note};
-use crate::util::now_ms;
 
 /// Timeout for replicating a batch to a quorum's disks.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,13 +39,18 @@ pub struct Sequencer {
     /// The log time of the last submitted entry. The lock is held during submission so that log times never
     /// decrease along the log.
     newest: Mutex<i64>,
+    clock: GroupClock,
 }
 
 impl Sequencer {
     /// Creates the sequencer.
     #[must_use]
     pub fn new(node: Arc<RaftNode>) -> Self {
-        Self { node, newest: Mutex::new(0) }
+        Self { node, newest: Mutex::new(0), clock: GroupClock::default() }
+    }
+
+    pub(super) fn clock(&self) -> &GroupClock {
+        &self.clock
     }
 
     /// Appends proposals, subject to the disk and backlog limits. Returns one result per record, in order.
@@ -128,7 +133,7 @@ impl Sequencer {
                 return Ok(vec![ProposeResult::NotLeader; records.len()]);
             };
             let mut newest = self.newest.lock().await;
-            let log_time = next_log_time(now_ms(), *newest, self.node.store.log_time());
+            let log_time = next_log_time(self.clock.now().await, *newest, self.node.store.log_time());
             *newest = log_time;
             let proposals = records.into_iter().map(|record| Proposal { log_time, record });
             self.node.raft.client_write_many(proposals).await?
@@ -155,7 +160,12 @@ fn enables_compaction(record: &Bytes) -> bool {
         || matches!(
             Note::of_any_class(&body),
             Some(Note {
-                content: Content::Call(_) | Content::KeyedCall(_) | Content::Handover(_) | Content::Ballot(_),
+                content: Content::Call(_)
+                    | Content::KeyedCall(_)
+                    | Content::HandlerCall(_)
+                    | Content::HandlersEnded(_)
+                    | Content::Handover(_)
+                    | Content::Ballot(_),
                 ..
             })
         )
@@ -173,7 +183,7 @@ fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {
     }
 }
 
-/// Returns the next entry's log time: the local clock, but never earlier than a time already assigned.
+/// Returns the next entry's log time: the group's clock, but never earlier than a time already assigned.
 fn next_log_time(now: i64, assigned: i64, in_log: i64) -> i64 {
     now.max(assigned).max(in_log)
 }

@@ -4,5 +4,6 @@ pub mod disk;
 pub mod genesis;
 pub mod log_store;
 pub(crate) mod prefix;
+pub(crate) mod stale;
 pub mod state_machine;
 pub mod watermark;

@@ -10,4 +10,5 @@ pub mod network;
 pub mod piggyback;
 mod pipeline;
 pub(crate) mod prefix;
+pub(crate) mod reversion;
 pub mod rpc;

@@ -22,7 +22,7 @@ pub(super) fn claim(folder: &Path, pod: &str) -> Result<FileLock> {
     let owner_file = folder.join(NAME);
     match fs::read_to_string(&owner_file) {
         Ok(owner) if owner == pod => return Ok(lock),
-        Ok(_) => clear(folder)?,
+        Ok(_) => clear(folder, None)?,
         // Earlier builds wrote no owner file, and their volumes did not outlive the pod.
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
@@ -39,15 +39,25 @@ pub(super) fn claim(folder: &Path, pod: &str) -> Result<FileLock> {
     Ok(lock)
 }
 
+/// Makes the journals look like those of an earlier boot, so that the application is rebuilt even if it kept running.
+pub(crate) fn invalidate_journals(folder: &Path) -> Result<()> {
+    let placeholder = folder.join(format!("{JOURNAL_PREFIX}invalid"));
+    fs::create_dir_all(&placeholder)?;
+    clear(folder, Some(&placeholder))?;
+    sync(folder)
+}
+
 /// Syncs a directory so that renames in it survive a power loss.
 pub(super) fn sync(folder: &Path) -> Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn clear(folder: &Path) -> Result<()> {
+fn clear(folder: &Path, except: Option<&Path>) -> Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX) {
+        if entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX)
+            && Some(entry.path().as_path()) != except
+        {
             fs::remove_dir_all(entry.path())?;
         }
     }

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::backend::{Error, OpenBackend};
 use crate::agent::Agent;
 use crate::backend::heartbeat::Publish;
+use crate::backend::raft::clock::poll::ClockPoll;
 use crate::backend::raft::heartbeat::inbox::{self, HeartbeatStore};
 use crate::backend::raft::heartbeat::sender::{Leader, LeaderLookup, LeaderPublisher};
 use crate::backend::raft::member::{LocalMember, routes};
@@ -32,12 +33,15 @@ use crate::backend::raft::peers::rejection::Refusals;
 use crate::backend::raft::peers::{Target, caller, server};
 use crate::backend::raft::stopped::RAFT_DIR;
 use crate::backend::raft::storage::disk::Disk;
+use crate::backend::raft::storage::stale;
 use crate::backend::raft::storage::watermark::VolumeLimit;
 use crate::backend::raft::transport::http::{PeerTransport, RpcService, router};
 use crate::backend::raft::transport::rpc::{self, RpcEnvelope, RpcResponse};
 use crate::backend::raft::types::Member;
 use crate::backend::raft::{self, RaftLog, Settings, archive};
 use crate::config::Locations;
+use crate::util::task::spawn_blocking;
+use crate::{log, replica};
 use certificates::Certificates;
 use genesis::wait_for_group;
 
@@ -69,6 +73,7 @@ pub(super) async fn open(
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Result<Option<OpenBackend>, Error> {
+    set_stale_state_aside(locations).await?;
     let disk = Disk::open(locations.state.join(RAFT_DIR), agent.metrics().raft().clone()).await?;
     let limit =
         locations.effective_state_limit().map(|bytes| VolumeLimit { folder: locations.state.clone(), bytes });
@@ -126,6 +131,7 @@ pub(super) async fn open(
         stopped.cancel();
         return Ok(None);
     };
+    let comparing_clocks: BoxFuture<'static, ()> = Box::pin(ClockPoll::new(log.clone(), peers.clone()).run());
     member.set_log(log.clone());
     publisher.send_replace(Some(Arc::new(LeaderPublisher::new(
         MemberAdapter(member.clone()),
@@ -163,6 +169,7 @@ pub(super) async fn open(
                 () = member_stopped.cancelled() => {}
                 () = run_mirror(agent, &mirror_log, genesis) => {}
                 () = compacting => {}
+                () = comparing_clocks => {}
             }
         });
         // A failed member exits at once. A graceful stop would wait for responses that may never come.
@@ -173,6 +180,17 @@ pub(super) async fn open(
         tokio::try_join!(background, running).map(|((), ())| ())
     });
     Ok(Some(OpenBackend { log: Arc::new(log), keep }))
+}
+
+/// Sets a stale Raft store aside, if the previous process found it replaceable. The replica's journal is as old as that
+/// store, and the application may hold later commands, so it is rebuilt too.
+async fn set_stale_state_aside(locations: &Locations) -> Result<(), log::Error> {
+    let state = locations.state.clone();
+    let work = spawn_blocking(move || {
+        stale::set_aside(&state.join(RAFT_DIR), || replica::invalidate_journals(&state))
+    });
+    let result = work.await.unwrap_or_else(|error| Err(error.into()));
+    result.map_err(|error| log::Error::Invalid(format!("set the stale log aside: {error}")))
 }
 
 /// Runs the member until `stop` is canceled and its vote is no longer needed, or until it fails.
@@ -186,7 +204,8 @@ async fn run_member(
     let working = async {
         match formation {
             Some(formation) => {
-                Box::pin(formation.run(stop)).await;
+                let configured = || agent.document()?.group.as_ref()?.fixed.clone();
+                Box::pin(formation.run(configured, stop)).await;
                 keep_quorum(agent).await;
             }
             None => stop.cancelled().await,

@@ -266,6 +266,12 @@ impl Group {
         self.members[n] = None;
     }
 
+    /// Like [`Self::kill`], but requests in flight fail at once, instead of at their timeout.
+    pub(crate) fn stop(&mut self, n: usize) {
+        self.network.connect(&address(n), None);
+        self.members[n] = None;
+    }
+
     /// Restarts a killed member.
     pub(crate) async fn restart(&mut self, n: usize) {
         self.network.heal();

@@ -27,6 +27,7 @@ pub(crate) enum When {
     /// Like the operator's certificates: backdated by two hours and valid for a day.
     #[allow(dead_code)] // not every binary that includes this file uses it
     Today,
+    UntilTomorrow,
 }
 
 impl Authority {
@@ -52,14 +53,13 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let year = |year| rcgen::date_time_ymd(year, 1, 1);
+        let now = year(1970) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         (params.not_before, params.not_after) = match when {
             When::Now => (year(2020), year(2120)),
             When::LongAgo => (year(2020), year(2021)),
             When::InTheFuture => (year(2119), year(2120)),
-            When::Today => {
-                let now = year(1970) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-                (now - 2 * HOUR, now + 22 * HOUR)
-            }
+            When::Today => (now - 2 * HOUR, now + 22 * HOUR),
+            When::UntilTomorrow => (year(2020), now + 24 * HOUR),
         };
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
         Material { authorities: self.certificate.clone(), certificate, key: key.serialize_pem() }

@@ -153,6 +153,13 @@ impl Members {
         }
     }
 
+    /// Waits until every application has exactly these commands, and restarts those whose sidecars ask for that.
+    pub(crate) fn until_applied(&mut self, expected: &[&str]) {
+        for member in &mut self.all {
+            until("all commands are applied", || !member.heal() && member.application.received() == expected);
+        }
+    }
+
     /// The index of the member that reports itself as the leader, if any.
     pub(crate) fn leader(&self) -> Option<usize> {
         self.all.iter().position(|member| {
@@ -382,6 +389,13 @@ impl Member {
 
     pub(crate) fn metrics(&self) -> String {
         request(self.health(), "GET", "/metrics", &[], "").body
+    }
+
+    /// The value of a metric's first series.
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
+        let metrics = self.metrics();
+        let series = metrics.lines().find(|line| line.split('{').next() == Some(name))?;
+        series.rsplit(' ').next()?.parse().ok()
     }
 
     /// Proposes a command and retries with the same id until it is committed, since leaders change on a busy

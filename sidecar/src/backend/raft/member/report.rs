@@ -38,12 +38,14 @@ pub(super) fn status(member: &LocalMember) -> Member {
     let view = log.view();
     let membership = view.at.map(|at| membership(at, &view));
     let leads = (view.role == Role::Leader).then(|| leader_status(&view));
+    let mut announced = log.addresses().unconfigured();
+    announced.extend(log.addresses().all());
     Member {
         role: view.role,
         term: view.term,
         leader: view.leader.map(MemberId),
         timings: Some(timings(log.settings())),
-        places: log.addresses().all().iter().map(|(id, address)| (MemberId(*id), place(address))).collect(),
+        places: announced.iter().map(|(id, address)| (MemberId(*id), place(address))).collect(),
         committed: view.committed.checked_sub(1),
         membership,
         leads,

@@ -1,6 +1,5 @@
-//! Forms a group with static membership and appends the initial settings to its log.
+//! Forms a group with static membership, follows edits of its list, and appends the initial settings to its log.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_wire::control::Control;
@@ -11,7 +10,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::discovery;
-use super::static_plan::{Facts, Member, Step, step};
+use super::roster::RosterTracker;
+use super::static_plan::{Facts, Member, PeerStatus, Step, step};
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::membership::{Change, MAX_PROMOTION_LAG};
 use crate::backend::raft::peers::Target;
@@ -23,8 +23,10 @@ use crate::log::{self, Log, NewEntry};
 /// Poll interval of the leader, and of any member that is not in the group yet. It bounds how long a member that
 /// lost its disk waits to be added.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Poll interval of a follower, which has nothing to do until it is elected.
+/// Poll interval of a follower, which only watches the other members until it is elected.
 const FOLLOWER_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Poll interval of a follower while the group differs from its list.
+const INCOMPLETE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the local member's part of group formation.
 pub(crate) struct GroupFormation {
@@ -37,13 +39,21 @@ pub(crate) struct GroupFormation {
 }
 
 impl GroupFormation {
-    /// Reconciles the membership until `stop` is canceled.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    /// Reconciles the membership until `stop` is canceled. `configured` returns the current configuration.
+    pub(crate) async fn run(mut self, configured: impl Fn() -> Option<Fixed>, stop: CancellationToken) {
         let work = async {
             let mut has_settings = false;
+            let mut tracker = RosterTracker::default();
             loop {
-                if self.reconcile(&mut has_settings).await {
-                    let _ = timeout(FOLLOWER_POLL_INTERVAL, self.log.wait_for_leadership()).await;
+                if let Some(current) =
+                    configured().filter(|current| current.incarnation == self.fixed.incarnation)
+                {
+                    self.fixed.members = current.members;
+                }
+                if self.reconcile(&mut tracker, &mut has_settings).await {
+                    let interval =
+                        if tracker.is_complete() { FOLLOWER_POLL_INTERVAL } else { INCOMPLETE_POLL_INTERVAL };
+                    let _ = timeout(interval, self.log.wait_for_leadership()).await;
                 } else {
                     sleep(POLL_INTERVAL).await;
                 }
@@ -57,8 +67,12 @@ impl GroupFormation {
     }
 
     /// Observes the group and takes one step. Returns whether this member is a follower.
-    async fn reconcile(&self, has_settings: &mut bool) -> bool {
-        let facts = self.facts().await;
+    async fn reconcile(&self, tracker: &mut RosterTracker, has_settings: &mut bool) -> bool {
+        let mut facts = self.facts().await;
+        self.follow_addresses(&facts);
+        let roster = tracker.update(&self.fixed.members, &facts);
+        facts.stopped.clone_from(&roster.stopped);
+        self.member.set_roster(roster);
         let next = step(&self.pod, &self.fixed.members, &facts);
         let why = if let Step::Wait(why) = &next { Some(why.clone()) } else { None };
         self.blocked.record(Operation::Group, why);
@@ -80,34 +94,56 @@ impl GroupFormation {
     async fn facts(&self) -> Facts {
         let view = self.log.view();
         let own_status = discovery::local_status(&self.member);
-        let is_leader = view.leader == Some(view.id);
-        // Only these two act on the responses. If every member asked, the traffic would grow quadratically.
-        let should_query = is_leader
-            || !own_status.has_state && self.fixed.members.first().is_some_and(|first| first.pod == self.pod);
-        let others = self.fixed.members.iter().filter(|listed| should_query && listed.pod != self.pod);
-        let requests = others.map(|FixedMember { pod, address }| async move {
-            let target = Target { pod: pod.clone(), address: address.clone() };
-            Some((pod.clone(), discovery::query(&self.peers, &target).await?))
+        let members = view.members.into_iter().map(|progress| {
+            let caught_up =
+                progress.matched.is_some_and(|matched| matched + MAX_PROMOTION_LAG >= view.committed);
+            let types::Member { agent, address, .. } = progress.member;
+            (progress.id, Member { agent, address, is_voter: progress.voter, caught_up })
         });
-        let mut statuses: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
-        statuses.insert(self.pod.clone(), own_status);
-        let members = view.members.into_iter();
-        let committed = view.committed;
-        Facts {
+        let mut facts = Facts {
             has_state: own_status.has_state,
-            is_leader,
-            members: members
-                .map(|progress| {
-                    let caught_up =
-                        progress.matched.is_some_and(|matched| matched + MAX_PROMOTION_LAG >= committed);
-                    (
-                        progress.id,
-                        Member { agent: progress.member.agent, is_voter: progress.voter, caught_up },
-                    )
-                })
-                .collect(),
-            statuses,
+            is_leader: view.leader == Some(view.id),
+            members: members.collect(),
+            ..Facts::default()
+        };
+        let own_address = facts.members.get(&view.id).map(|member| &member.address);
+        let mut requests = Vec::new();
+        for target in self.targets(&facts) {
+            // A new address is tried even if it is this member's own.
+            if target.pod == self.pod && own_address.is_none_or(|address| *address == target.address) {
+                facts.statuses.insert(target.pod, own_status);
+            } else {
+                requests.push(self.query(target));
+            }
         }
+        facts.statuses.extend(join_all(requests).await.into_iter().flatten());
+        facts
+    }
+
+    /// The pods whose status this member needs.
+    fn targets(&self, facts: &Facts) -> Vec<Target> {
+        let listed = &self.fixed.members;
+        if !facts.has_state && listed.first().is_none_or(|first| first.pod != self.pod) {
+            return Vec::new();
+        }
+        let unlisted = facts.unlisted(listed).map(|(_, member)| (&member.agent, &member.address));
+        let all = listed.iter().map(|member| (&member.pod, &member.address)).chain(unlisted);
+        all.map(|(pod, address)| Target { pod: pod.clone(), address: address.clone() }).collect()
+    }
+
+    async fn query(&self, target: Target) -> Option<(String, PeerStatus)> {
+        let mut status = discovery::query(&self.peers, &target).await?;
+        // An older release does not notice this itself.
+        status.is_stale |= self.log.reversions.reverted().contains(&status.id);
+        Some((target.pod, status))
+    }
+
+    /// Uses each listed address at which its pod responds. If most have changed, no leader could commit them otherwise.
+    fn follow_addresses(&self, facts: &Facts) {
+        let listed = self.fixed.members.iter();
+        let addresses =
+            listed.filter_map(|listed| Some((facts.own_status(&listed.pod)?.id, raft_member(listed))));
+        self.log.addresses().set_overrides(addresses.collect());
     }
 
     async fn execute(&self, step: &Step) -> Result<(), membership::Error> {
@@ -120,7 +156,12 @@ impl GroupFormation {
                 self.log.initialize(raft_member(own_member)).await
             }
             Step::Add(id, listed) => {
-                tracing::info!(id, pod = listed.pod, "adding a member to the group");
+                tracing::info!(
+                    id,
+                    pod = listed.pod,
+                    address = listed.address,
+                    "adding a member, or changing its address"
+                );
                 self.log.change(None, Change::Add(*id, raft_member(listed))).await
             }
             Step::Promote(id, instead_of) => {
@@ -128,7 +169,7 @@ impl GroupFormation {
                 self.log.change(None, Change::Promote { id: *id, instead_of: *instead_of }).await
             }
             Step::Remove(id) => {
-                tracing::info!(id, "removing a member that lost its disk");
+                tracing::info!(id, "removing a member that lost its disk or is no longer listed");
                 self.log.change(None, Change::Remove { id: *id, stays: false }).await
             }
             Step::Wait(_) | Step::Idle => Ok(()),

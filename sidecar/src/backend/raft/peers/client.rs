@@ -10,7 +10,7 @@ use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
 use http::header::CONTENT_LENGTH;
 use http::uri::{Authority, Scheme};
-use http::{Request, Uri};
+use http::{Request, Response, Uri};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -61,6 +61,17 @@ impl PeerClient {
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, Error> {
+        self.exchange(target, path, body, limit).await.map(Response::into_body)
+    }
+
+    /// Like [`Self::call`], with the response's headers.
+    pub(crate) async fn exchange(
+        &self,
+        target: &Target,
+        path: &str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, Error> {
         let deadline = Instant::now() + limit;
         let link = self.link(target);
         let mut call = Call::start(target, &link, path, Some(body.len()), deadline).await?;
@@ -68,9 +79,10 @@ impl PeerClient {
             // h2 queues the body. A send failure surfaces as a response error or a timeout.
             let _ = call.body.send_data(body, true);
         }
-        let response = receive_head(target, call.response, deadline).await?;
-        let body = timeout_at(deadline, read(response)).await.unwrap_or_else(|_| Err(TIMED_OUT.into()));
-        body.map_err(|why| Error::NoAnswer { target: target.clone(), why })
+        let (head, stream) = receive_head(target, call.response, deadline).await?.into_parts();
+        let body = timeout_at(deadline, read(stream)).await.unwrap_or_else(|_| Err(TIMED_OUT.into()));
+        let body = body.map_err(|why| Error::NoAnswer { target: target.clone(), why })?;
+        Ok(Response::from_parts(head, body))
     }
 
     /// Opens a stream, and waits up to `limit` for the peer to accept it.
@@ -84,7 +96,7 @@ impl PeerClient {
         let link = self.link(target);
         let Call { body, response, connection, permit } =
             Call::start(target, &link, path, None, deadline).await?;
-        let responses = receive_head(target, response, deadline).await?;
+        let responses = receive_head(target, response, deadline).await?.into_body();
         Ok(PeerStream::new(body, responses, link, connection, permit))
     }
 
@@ -146,19 +158,19 @@ impl Call {
     }
 }
 
-/// Waits for the head of a response, and returns its body if the status is a success.
+/// Waits for the head of a response, and fails unless the status is a success.
 async fn receive_head(
     target: &Target,
     response: ResponseFuture,
     deadline: Instant,
-) -> Result<RecvStream, Error> {
+) -> Result<Response<RecvStream>, Error> {
     let no_response = |why: String| Error::NoAnswer { target: target.clone(), why };
     let timed_out = |_| no_response(TIMED_OUT.into());
     let response = timeout_at(deadline, response).await.map_err(timed_out)?;
     let response = response.map_err(|error| no_response(error_chain(&error)))?;
     let status = response.status();
     if status.is_success() {
-        return Ok(response.into_body());
+        return Ok(response);
     }
     let body = timeout_at(deadline, read(response.into_body())).await.map_err(timed_out)?;
     let text = String::from_utf8_lossy(&body.unwrap_or_default()).chars().take(MAX_ERROR_CHARS).collect();

@@ -2,14 +2,14 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use decree_wire::identity::Peer;
 use rustls::pki_types::{CertificateDer, UnixTime, pem};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ServerConfig};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -17,6 +17,7 @@ use super::caller::Caller;
 use super::rejection::{Reason, Refusal};
 pub use super::trust::Scope;
 use super::trust::{Side, Trust, name};
+use super::validity::Validity;
 use super::verifier::Verifier;
 
 /// Watches the current identity, whether loaded from files or issued by the operator. `None` until there is
@@ -127,6 +128,31 @@ impl Identity {
             return Err(Refusal { reason: Reason::NoCertificate, claimed: None, message });
         };
         self.trust.check(Side::Server, leaf, intermediates, now).map(drop).map_err(|(rejection, _)| rejection)
+    }
+
+    /// The period in which the certificate and its intermediates are valid. Peers do not check that of the CA.
+    pub(crate) fn validity(&self) -> Option<Validity> {
+        Some(Validity {
+            not_before: self.nearest_valid(Duration::ZERO)?,
+            not_after: self.nearest_valid(Duration::MAX)?,
+        })
+    }
+
+    /// The valid time that is nearest to `since_epoch`, in milliseconds. webpki reveals a certificate's period only in its
+    /// errors, for one certificate at a time.
+    fn nearest_valid(&self, since_epoch: Duration) -> Option<i64> {
+        let (leaf, intermediates) = self.chain.split_first()?;
+        let mut time = UnixTime::since_unix_epoch(since_epoch);
+        for _ in &self.chain {
+            let checked = self.trust.check(Side::Server, leaf, intermediates, time);
+            let Err((_, rustls::Error::InvalidCertificate(error))) = checked else { break };
+            time = match error {
+                CertificateError::NotValidYetContext { not_before, .. } => not_before,
+                CertificateError::ExpiredContext { not_after, .. } => not_after,
+                _ => break,
+            };
+        }
+        i64::try_from(time.as_secs()).ok()?.checked_mul(1000)
     }
 
     pub(super) fn trust(&self) -> &Arc<Trust> {

@@ -6,7 +6,7 @@
 //! The ID belongs to the disk, not to a pod name. A member that lost its disk has forgotten its votes, and must join as
 //! a new member.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use decree_wire::position::Incarnation;
 use decree_wire::{ancestor, group as wire};
@@ -227,6 +227,10 @@ impl Disk {
         &self.store
     }
 
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     pub(crate) fn metrics(&self) -> &MemberMetrics {
         &self.metrics
     }
@@ -245,8 +249,6 @@ fn new_id() -> MemberId {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use decree_wire::group::Durability;
     use decree_wire::position::Position;
     use openraft::EntryPayload;

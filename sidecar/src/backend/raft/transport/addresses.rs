@@ -1,4 +1,4 @@
-//! Resolves member addresses from the Raft configuration, with overrides from the operator.
+//! Resolves member addresses from the Raft configuration, with overrides from the operator or a static list.
 //!
 //! Overrides are needed when addresses change while there is no leader to commit the change. They are not
 //! persisted: the operator sends them again after a restart.
@@ -24,6 +24,7 @@ pub struct AddressBook(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     overrides: Mutex<BTreeMap<MemberId, AddressOverride>>,
+    unconfigured: Mutex<BTreeMap<MemberId, Member>>,
     /// Looks up a member in the latest configuration.
     lookup: OnceLock<MemberLookup>,
 }
@@ -47,13 +48,24 @@ impl AddressBook {
         let _ = self.0.lookup.set(Box::new(lookup));
     }
 
-    /// Sets address overrides. Members that are not in the configuration are ignored.
+    /// Sets address overrides. Members that are not in the configuration get none.
     pub fn set_overrides(&self, addresses: BTreeMap<MemberId, Member>) {
+        let mut unconfigured = BTreeMap::new();
         for (id, address) in addresses {
             if let Some(instead_of) = self.configured(id) {
                 self.0.overrides.lock().insert(id, AddressOverride { instead_of, address });
+            } else {
+                unconfigured.insert(id, address);
             }
         }
+        *self.0.unconfigured.lock() = unconfigured;
+    }
+
+    /// Returns the members that were last announced, but are not in the configuration. A stale log may lack its leader.
+    pub(crate) fn unconfigured(&self) -> BTreeMap<MemberId, Member> {
+        let mut announced = self.0.unconfigured.lock().clone();
+        announced.retain(|id, _| self.configured(*id).is_none());
+        announced
     }
 
     /// Returns the overrides that are still valid.
@@ -159,6 +171,7 @@ mod tests {
         addresses.set_lookup(move |id| (id == 1).then(|| shared.lock().clone()));
         addresses.set_overrides([(1, at("new:1")), (2, at("new:2"))].into());
         assert_eq!(addresses.all(), [(1, at("new:1"))].into(), "2 is not a member");
+        assert_eq!(addresses.unconfigured(), [(2, at("new:2"))].into());
         assert_eq!(addresses.resolve(1, &at("old:1")), at("new:1"));
         *configured.lock() = at("newer:1");
         assert_eq!(

@@ -7,6 +7,7 @@ use super::rpc::{Error, RpcEnvelope, RpcRequest, RpcResponse};
 use crate::backend::raft::membership::leave;
 use crate::backend::raft::node::{Leader, RaftNode};
 use crate::backend::raft::read_index;
+use crate::backend::raft::recovery::fence::Fence;
 use crate::backend::raft::sequencer::Sequencer;
 use crate::backend::raft::types::{AppendRequest, LogId, Snapshot, SnapshotMeta, Vote};
 
@@ -19,18 +20,23 @@ pub struct RpcHandler {
     node: Arc<RaftNode>,
     sequencer: Arc<Sequencer>,
     head: Option<read_index::Handle>,
+    fence: Arc<Fence>,
 }
 
 impl RpcHandler {
     /// Creates the handler.
     #[must_use]
     pub fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> Self {
-        Self { node, sequencer, head: None }
+        Self { node, sequencer, head: None, fence: Arc::default() }
     }
 
     /// Lets the followers' requests for the head share this member's own.
     pub(crate) fn with_head(self, head: read_index::Handle) -> Self {
         Self { head: Some(head), ..self }
+    }
+
+    pub(crate) fn with_fence(self, fence: Arc<Fence>) -> Self {
+        Self { fence, ..self }
     }
 
     /// Handles one RPC. Cancel safe. Must be called inside a Tokio runtime.
@@ -49,6 +55,9 @@ impl RpcHandler {
         if to != id {
             return Err(Error::Refused(format!("this is member {id}, not {to}")));
         }
+        if self.fence.is_fenced() {
+            return Err(Error::Refused("this member has lost entries that it acknowledged".into()));
+        }
         // Proposals take the freeze guard later, when they are appended.
         let is_proposal = matches!(request, RpcRequest::Propose(_));
         let guard = if is_proposal { None } else { self.node.hold.guard().await };
@@ -59,13 +68,7 @@ impl RpcHandler {
         Ok(match request {
             RpcRequest::Vote(message) => RpcResponse::Vote(raft.vote(message).await.map_err(ended)?),
             RpcRequest::PreVote(message) => RpcResponse::Vote(raft.pre_vote(message).await.map_err(ended)?),
-            RpcRequest::Append(message) => {
-                validate(&message)?;
-                if !message.entries.is_empty() {
-                    self.node.room.for_entries().map_err(Error::Refused)?;
-                }
-                RpcResponse::Append(raft.append_entries(message).await.map_err(ended)?)
-            }
+            RpcRequest::Append(message) => self.append(message).await?,
             RpcRequest::Snapshot(vote, meta) => self.install(vote, meta).await?,
             RpcRequest::SnapshotWithPrefix(vote, meta, prefix) => {
                 let prefix =
@@ -83,6 +86,20 @@ impl RpcHandler {
             RpcRequest::Head => RpcResponse::Head(self.head().await),
             RpcRequest::Needed => RpcResponse::Needed(leave::is_voter(&self.node, from).await),
         })
+    }
+
+    async fn append(&self, request: AppendRequest) -> Result<RpcResponse, Error> {
+        validate(&request)?;
+        let is_empty = request.entries.is_empty();
+        if !is_empty {
+            self.node.room.for_entries().map_err(Error::Refused)?;
+        }
+        let AppendRequest { vote, prev_log_id, .. } = request;
+        let response = self.node.raft.append_entries(request).await.map_err(ended)?;
+        if is_empty && let Some(previous) = prev_log_id {
+            self.fence.observe_empty_append(vote, previous, &response);
+        }
+        Ok(RpcResponse::Append(response))
     }
 
     async fn head(&self) -> Option<u64> {

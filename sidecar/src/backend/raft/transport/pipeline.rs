@@ -33,8 +33,6 @@ struct Sent {
     last: Option<LogId>,
     bytes: usize,
     at: Instant,
-    /// Whether it was sent before the follower had acknowledged `prev`.
-    is_ahead: bool,
 }
 
 impl Sent {
@@ -145,8 +143,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
         if self.in_flight.is_empty() {
             self.waiting_since = at;
         }
-        let is_ahead = self.in_flight.iter().any(Sent::has_entries);
-        self.in_flight.push_back(Sent { prev, last, bytes: bytes.sum(), at, is_ahead });
+        self.in_flight.push_back(Sent { prev, last, bytes: bytes.sum(), at });
         self.channel.send(request)
     }
 
@@ -154,9 +151,10 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
         let Some(sent) = self.in_flight.pop_front() else { return Ok(None) };
         self.waiting_since = Instant::now();
         self.pacer.finish(self.waiting_since - sent.at);
-        // The follower has acknowledged `prev` by now, so openraft would conclude that it has lost its log, and stop.
-        if sent.is_ahead && response == AppendResponse::Conflict {
-            return Err(Error::NoAnswer("an append overtook the previous one".into()));
+        // A stream opens after a success, so the follower has acknowledged `prev`, and openraft would conclude that it has
+        // lost its log. But the append may have overtaken another. The next session finds out, with a separate request.
+        if self.channel.is_ordered() && response == AppendResponse::Conflict {
+            return Err(Error::NoAnswer("an append conflicted on the stream".into()));
         }
         let result = response.into_stream_result(sent.prev, sent.last);
         let is_complete = result.as_ref().is_ok_and(|matching| *matching == sent.last);

@@ -96,7 +96,7 @@ impl Certificates {
             let material =
                 credentials.identity.clone().or_else(|| Some(self.issued.as_ref()?.material.clone()));
             if let Some((material, config)) = material.zip(current) {
-                self.publish(material, scope(&config));
+                self.publish(material, scope(&config), credentials.identity.is_some());
             }
             tokio::select! {
                 biased;
@@ -181,7 +181,7 @@ impl Certificates {
         }
     }
 
-    fn publish(&mut self, material: Material, scope: Scope) {
+    fn publish(&mut self, material: Material, scope: Scope, is_from_files: bool) {
         let source = (material, scope);
         if self.parsed.as_ref() == Some(&source) {
             return;
@@ -192,6 +192,9 @@ impl Certificates {
             .record(Operation::Identity, read.as_ref().err().map(ToString::to_string));
         if let Ok(read) = read {
             tracing::info!(own = %read.subject(), "loaded a new peer certificate");
+            if let Some(member) = self.agent.member() {
+                member.set_certificate(if is_from_files { read.validity() } else { None });
+            }
             self.identity.send_replace(Some(Arc::new(read)));
         }
         self.parsed = Some(source);

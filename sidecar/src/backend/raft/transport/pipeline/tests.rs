@@ -203,6 +203,14 @@ async fn a_stream_on_a_replaced_connection_is_drained_and_then_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_conflict_of_the_only_append_on_a_stream_is_a_network_error() {
+    let (follower, _sender, mut responses) = start(true, ROUND_TRIP, &[request(5, 1)]).await;
+    assert!(timeout(ROUND_TRIP, responses.next()).await.is_err());
+    follower.respond(Ok(AppendResponse::Conflict));
+    assert!(matches!(responses.next().await, Some(Err(Error::NoAnswer(_)))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_conflict_after_an_acknowledged_append_is_a_network_error() {
     let (follower, _sender, mut responses) = start(true, ROUND_TRIP, &[request(5, 1), request(6, 1)]).await;
     assert!(timeout(ROUND_TRIP, responses.next()).await.is_err());

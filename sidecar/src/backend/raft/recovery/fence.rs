@@ -1,0 +1,107 @@
+//! Detects that this member's disk is stale: it lacks an entry that the member has acknowledged. No I/O.
+//!
+//! Such a member has also forgotten its votes, and could elect a leader that lacks committed entries. It is therefore
+//! fenced: it refuses every RPC, and starts no election.
+//!
+//! A leader's heartbeat names the last entry that the follower has acknowledged to it, in every release. A commit index
+//! update looks the same, and conflicts if the append before it failed. But only a heartbeat is repeated for as long as
+//! it conflicts. A leader that has had no acknowledgment from this member reveals nothing, and just sends the entries.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::backend::raft::types::{AppendResponse, LogId, Vote};
+
+/// The number of equal conflicts that fence the member, and the least time between two that count.
+const CONFLICTS: u32 = 5;
+const CONFLICT_SPACING: Duration = Duration::from_millis(150);
+
+/// Conflicts of the same empty append, with no matching append in between.
+#[derive(Debug)]
+struct Streak {
+    vote: Vote,
+    entry: LogId,
+    count: u32,
+    counted_at: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Fence {
+    /// The index of an acknowledged entry that the disk lacks. It is never cleared.
+    lost: watch::Sender<Option<u64>>,
+    streak: Mutex<Option<Streak>>,
+}
+
+impl Fence {
+    pub(crate) fn new(lost: Option<u64>) -> Self {
+        Self { lost: watch::Sender::new(lost), streak: Mutex::default() }
+    }
+
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.lost.borrow().is_some()
+    }
+
+    /// Waits until the member is fenced, and returns the index of the lost entry.
+    pub(super) async fn fenced(&self) -> u64 {
+        let mut lost = self.lost.subscribe();
+        // The sender cannot be dropped, because `self` owns it.
+        let _ = lost.wait_for(Option::is_some).await;
+        self.lost.borrow().unwrap_or_default()
+    }
+
+    /// Takes this member's response to an append without entries, which follows `entry`.
+    pub(crate) fn observe_empty_append(&self, vote: Vote, entry: LogId, response: &AppendResponse) {
+        let mut current = self.streak.lock();
+        match (response, &mut *current) {
+            (AppendResponse::Conflict, Some(streak)) if streak.vote == vote && streak.entry == entry => {
+                if streak.counted_at.elapsed() >= CONFLICT_SPACING {
+                    streak.count += 1;
+                    streak.counted_at = Instant::now();
+                }
+                if streak.count >= CONFLICTS {
+                    self.lost.send_replace(Some(entry.index()));
+                }
+            }
+            (AppendResponse::Conflict, _) => {
+                *current = Some(Streak { vote, entry, count: 1, counted_at: Instant::now() })
+            }
+            _ => *current = None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::backend::raft::types::CommittedLeaderId;
+
+    /// Whether a member whose log ends at index 3 is fenced by 20 empty appends. `append` gives each term and index.
+    async fn is_fenced_by(interval: Duration, append: impl Fn(u64) -> (u64, u64)) -> bool {
+        let fence = Fence::default();
+        for (term, index) in (0..20).map(append) {
+            let response = if index <= 3 { AppendResponse::Success } else { AppendResponse::Conflict };
+            let entry = LogId::new(CommittedLeaderId::new(1), index);
+            fence.observe_empty_append(Vote::new_committed(term, 1), entry, &response);
+            advance(interval).await;
+        }
+        fence.is_fenced()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_heartbeat_that_keeps_conflicting_fences_the_member() {
+        let interval = Duration::from_millis(100);
+        assert!(is_fenced_by(interval, |_| (1, 9)).await);
+        assert!(!is_fenced_by(Duration::from_millis(1), |_| (1, 9)).await, "a burst of commit index updates");
+        assert!(
+            !is_fenced_by(interval, |n| (1, if n % 4 == 0 { 3 } else { 9 })).await,
+            "the heartbeats match"
+        );
+        assert!(!is_fenced_by(interval, |n| (1, 99 - n)).await, "a search for the last common entry");
+        assert!(!is_fenced_by(interval, |n| (n + 1, 9)).await, "the first append of each leader");
+    }
+}
