@@ -143,11 +143,7 @@ fn a_write_at_every_start_is_named_and_first_pod_is_not_advised_again() {
 fn rows_that_differ_in_the_reordering_copy_point_to_the_key() {
     let directory = tempdir().unwrap();
     let session = launch(&directory, &["--state-in-dir", "--key=segment:2"]);
-    // A state check between two commands keeps them in order.
-    wait_for("two commands to be reordered", || {
-        post(&session, &["/orders/a", "/orders/b"]);
-        Ok(session.output().contains("DIVERGED"))
-    });
+    post(&session, &["/orders/a", "/orders/b", "/orders/c"]);
     wait_output(&session, "in reverse order");
     wait_output(&session, "The key is probably wrong");
 }
