@@ -8,10 +8,10 @@ use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::session::{Session, until};
-use super::{problems, programs, restore_second_agent, run, send};
+use super::{problems, programs, run, send};
 
 pub(crate) const GUIDE: &str = include_str!("../../../../docs/examples/triage/README.md");
 pub(crate) const CLUSTER_HEADING: &str = "Run it on Kubernetes";
@@ -47,7 +47,7 @@ fn tickets_are_decided_as_the_guide_says() -> Result<()> {
     let mut session = Session::of_command(&mut shell, &example.join(".decree"), true)?.ready()?;
     follow(&mut terminal, &session, requests)?;
     check_bad_input(&session)?;
-    check_recovery(&session)?;
+    check_recovery(&session, &example)?;
     ensure!(session.interrupt()? && !session.output().contains("DIVERGED"), "the copies differ");
     lint(&example)
 }
@@ -85,17 +85,23 @@ fn check_bad_input(session: &Session) -> Result<()> {
 }
 
 /// Restores one copy of each class from a snapshot.
-fn check_recovery(session: &Session) -> Result<()> {
+fn check_recovery(session: &Session, example: &Path) -> Result<()> {
     let states =
         || session.settled()?.iter().map(|(agent, _)| agent.get("/state")).collect::<Result<Vec<_>>>();
     let before = states()?;
-    restore_second_agent(session)?;
-    let model = session.agents()?.pop().context("find a copy of the model")?;
-    let has = |pointer: &str| Ok(model.status()?.pointer(pointer).and_then(serde_json::Value::as_u64));
-    send(&format!("http://{}", model.api), "POST", "/v1/snapshots", &[], "")?;
-    until("the model's snapshot", || has("/snapshots/newest/position"))?;
-    model.kill()?;
-    until("the model's restore", || has("/snapshots/restored"))?;
+    for agent in session.agents()?.iter().filter(|agent| agent.name.ends_with("-1")) {
+        let token =
+            fs::read_to_string(example.join(format!(".decree/{}/config/local-api-token", agent.name)))?;
+        let bearer = format!("Bearer {}", token.trim());
+        let headers = [("authorization", bearer.as_str())];
+        let reply = send(&format!("http://{}", agent.api), "POST", "/v1/snapshots", &headers, "")?;
+        ensure!(reply.status < 300, "{reply:?}");
+        let position = |pointer: &str| Ok(agent.status()?.pointer(pointer).and_then(Value::as_u64));
+        until("a snapshot", || position("/snapshots/newest/position"))?;
+        agent.kill()?;
+        until("the restore", || position("/snapshots/restored"))?;
+        session.settled()?;
+    }
 
     let mut after = states()?;
     ensure!(after == before, "a restore changed the state");

@@ -37,7 +37,7 @@ fn confirmed_writes_reach_every_copy_through_a_restore_and_a_restart() -> Result
     call(&session, "add tea --mode legacy")?;
     // This client cannot be asked. Its call must fail, and block no later write.
     let refusal = call(&session, "delete tea --mode legacy").err().context("the call succeeded")?;
-    println!("{refusal}");
+    ensure!(refusal.to_string().contains("no back-channel"), "{refusal}");
     restore_second_agent(&session)?;
     call(&session, "add rice")?;
     ensure_notes(&session, &["rice", "tea"])?;
