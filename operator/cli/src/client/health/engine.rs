@@ -22,6 +22,7 @@ const WARNINGS: &[&str] = &[
     "BrokerQuotaNotSet",
     "Bypassed",
     "Changing",
+    "ClockSkew",
     "ConditionalWritesUnsupported",
     "CredentialsDropped",
     "DataVolumeNearlyFull",
