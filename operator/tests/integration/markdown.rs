@@ -33,6 +33,27 @@ impl Page {
         self.text(&lines.join("\n"));
     }
 
+    /// Adds Markdown in which each paragraph of lines like `@NAME TEXT` stands for a table. `row` gets both parts.
+    pub(crate) fn outline<const N: usize>(
+        &mut self,
+        outline: &str,
+        header: [&str; N],
+        mut row: impl FnMut(&str, &str) -> [String; N],
+    ) {
+        for paragraph in outline.split("\n\n") {
+            if !paragraph.starts_with('@') {
+                self.text(paragraph);
+                continue;
+            }
+            let mut rows = Vec::new();
+            for line in paragraph.lines() {
+                let (name, text) = line.trim_start_matches('@').split_once(' ').expect(line);
+                rows.push(row(name, text));
+            }
+            self.table(header, &rows);
+        }
+    }
+
     pub(crate) fn finish(self) -> String {
         self.blocks.join("\n\n") + "\n"
     }

@@ -1,4 +1,7 @@
-//! Generates `docs/reference/cli.md` from the text of `--help`, and fails if the page is outdated.
+//! Generates `docs/reference/cli.md` from the text of `--help`, and `production-checks.md` from the checks' findings.
+//! Fails if a page is outdated.
+
+use std::collections::BTreeMap;
 
 use clap::{Arg, Command, CommandFactory};
 
@@ -7,11 +10,15 @@ mod golden;
 #[path = "../../../tests/integration/markdown.rs"]
 mod markdown;
 
+use crate::manifest::production::tests::provoke_each_finding;
 use markdown::Page;
 
 const INTRODUCTION: &str = "\
 This page has the text of `decree --help` and of each command's `--help`. To install the command, see
 [Set up and use the `decree` command](cli-usage.md).";
+
+/// The command under which each argument's row first appears.
+type Described = BTreeMap<[String; 2], String>;
 
 #[test]
 fn the_page_is_current() {
@@ -21,28 +28,42 @@ fn the_page_is_current() {
 
     let mut page = Page::new("Command-line reference", "the doc comments of the options in operator/cli/src");
     page.text(INTRODUCTION);
-    let rows: Vec<_> = commands
-        .iter()
-        .map(|command| [format!("[`{0}`](#{0})", command.get_name()), summary(command)])
-        .collect();
-    page.table(["Command", "Purpose"], &rows);
+    let links: Vec<_> = commands.iter().map(|command| format!("[`{0}`](#{0})", command.get_name())).collect();
+    page.text(&format!("Commands: {}.", links.join(", ")));
 
     page.heading(2, "All commands");
     page.text(&details(&root));
     page.text(&root.get_after_help().unwrap().to_string());
-    write_arguments(&mut page, root.get_arguments());
+    let mut described = Described::new();
+    write_arguments(&mut page, &mut described, root.get_name(), root.get_arguments());
     for command in commands {
-        write_command(&mut page, command);
+        write_command(&mut page, &mut described, command);
     }
     golden::assert_current("../../docs/reference/cli.md", &page.finish());
 }
 
-fn write_command(page: &mut Page, command: &Command) {
+#[test]
+fn each_production_check_is_provoked_and_its_page_is_current() {
+    let mut unlisted = provoke_each_finding();
+    let source = "the checks' findings and operator/cli/src/manifest/production/checks.md.in";
+    let mut page = Page::new("Production checks", source);
+    let outline = include_str!("../manifest/production/checks.md.in");
+    page.outline(outline, ["Reason", "Level", "Cause"], |reason, cause| {
+        let level = unlisted.remove(reason);
+        assert!(level.is_some(), "no case provokes {reason}, or it is listed twice");
+        [format!("`{reason}`"), format!("{:?}", level.unwrap()), cause.to_owned()]
+    });
+    assert!(unlisted.is_empty(), "add these to checks.md.in: {unlisted:?}");
+    golden::assert_current("../../docs/reference/production-checks.md", &page.finish());
+}
+
+fn write_command(page: &mut Page, described: &mut Described, command: &Command) {
     page.heading(2, command.get_name());
     page.text(&summary(command));
     page.text(&code_block(command.clone().render_usage().to_string().trim_start_matches("Usage: ")));
     page.text(&details(command));
-    write_arguments(page, command.get_arguments().filter(|argument| !argument.is_global_set()));
+    let arguments = command.get_arguments().filter(|argument| !argument.is_global_set());
+    write_arguments(page, described, command.get_name(), arguments);
     if let Some(after_help) = command.get_after_help() {
         page.text(&code_block(&after_help.to_string()));
     }
@@ -58,9 +79,28 @@ fn details(command: &Command) -> String {
     long_about.split_once("\n\n").map_or("", |(_, details)| details).to_owned()
 }
 
-fn write_arguments<'a>(page: &mut Page, arguments: impl Iterator<Item = &'a Arg>) {
-    let shown = arguments.filter(|argument| !argument.is_hide_set() && argument.get_id() != "help");
-    let rows: Vec<_> = shown.map(|argument| [syntax(argument), description(argument)]).collect();
+/// Describes a command's arguments. A flag that an earlier command describes in the same words is only named.
+fn write_arguments<'a>(
+    page: &mut Page,
+    described: &mut Described,
+    command: &str,
+    arguments: impl Iterator<Item = &'a Arg>,
+) {
+    let mut rows = Vec::new();
+    let mut shared = BTreeMap::<String, Vec<String>>::new();
+    for argument in arguments.filter(|argument| !argument.is_hide_set() && argument.get_id() != "help") {
+        let row = [syntax(argument), description(argument)];
+        let first = described.entry(row.clone()).or_insert_with(|| command.to_owned());
+        match argument.get_long() {
+            Some(flag) if first.as_str() != command => {
+                shared.entry(first.clone()).or_default().push(format!("`--{flag}`"));
+            }
+            _ => rows.push(row),
+        }
+    }
+    for (first, flags) in shared {
+        rows.push([flags.join(", "), format!("As in [`{first}`](#{first}).")]);
+    }
     page.table(["Argument", "Description"], &rows);
 }
 

@@ -1,6 +1,6 @@
 //! The production checks of `decree validate`, `decree check` and `decree init`. No I/O.
 //!
-//! Each reason has a row in `docs/reference/production-checks.md`.
+//! Each reason has a line in `production/checks.md.in`, from which `docs/reference/production-checks.md` is generated.
 
 use decree_crds::DecisionEngine;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -26,7 +26,7 @@ mod reachability_tests;
 mod scope;
 mod spec;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use crate::manifest::Object;
 use crate::manifest::workload::{items, text};

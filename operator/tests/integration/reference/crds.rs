@@ -12,24 +12,12 @@ you have installed, and `kubectl get decree` lists the objects of both kinds. Se
 [Labels and annotations](annotations.md), and [Changing and deleting an engine](lifecycle.md).
 
 An object's name is a DNS label of at most 40 characters. Durations look like `100ms` or `48h`, with no unit above `h`.
-Sizes look like `4Mi` or `500k`, without a `B`.
+Sizes look like `4Mi` or `500k`, without a `B`. A Secret reference looks like `{name: NAME}`, and names a Secret in the
+engine's namespace. Changes of a field that is marked *Logged* are recorded in the log, and apply from that position.";
 
-```yaml
-apiVersion: decree.dev/v1alpha1
-kind: DecisionEngine
-metadata: {name: policy, namespace: shop}
-spec:
-  consensusGroup: {name: policy}
-  agents:
-  - class: opa
-    app:
-      port: 8181
-      health: {path: /health}
-    replicate:
-      rules:
-      - {methods: [PUT, PATCH, DELETE], pathPrefix: /v1/}
-      service: {name: policy, port: 80}
-```";
+/// A sentence in many descriptions. The introduction has it once.
+const LOGGED: &str = "Changes are recorded in the log and apply from that position.";
+const SECRET_NAME: &str = "Name of a Secret in the engine's namespace.";
 
 /// Fields whose types Kubernetes defines and documents.
 const KUBERNETES_TYPES: [&str; 2] = ["status.conditions", "spec.sidecar.resources"];
@@ -99,17 +87,17 @@ impl<'a> Writer<'a> {
             let path = format!("{base}{label}");
             let required = if is_required(parent, name) { ", required" } else { "" };
             let row = |description| [format!("`{label}`"), type_name(field) + required, description];
-            let description = text(&field["description"]);
+            let description = field_description(field);
 
             if has_section(&path, field) {
-                section.rows.push(row(summary_with_link(description, section_title(&path))));
+                section.rows.push(row(section_link(section_title(&path))));
                 section.subsections.push((path, field));
-            } else if KUBERNETES_TYPES.contains(&path.as_str()) {
-                section.rows.push(row(description.to_owned()));
+            } else if KUBERNETES_TYPES.contains(&path.as_str()) || is_secret_reference(field) {
+                section.rows.push(row(description));
             } else if let Some(other) = self.listed_elsewhere(&path, field) {
                 section.rows.push(row(format!("{description} It has the same fields as `{other}`.")));
             } else {
-                section.rows.push(row(description.to_owned()));
+                section.rows.push(row(description));
                 self.add_fields(section, base, &fields_prefix(&label, field), field);
             }
         }
@@ -132,12 +120,18 @@ fn section_title(path: &str) -> &str {
     if path.contains("[]") { path.trim_start_matches("spec.") } else { path }
 }
 
-/// The first sentence of a description, and a link to the section that has all of it.
-fn summary_with_link(description: &str, title: &str) -> String {
-    let words: Vec<_> = description.split_whitespace().collect();
-    let sentence = words.split_inclusive(|word| word.ends_with('.')).next().unwrap().join(" ");
+fn section_link(title: &str) -> String {
     let anchor = title.replace(['.', '[', ']'], "").to_lowercase();
-    format!("{sentence} See [`{title}`](#{anchor}).")
+    format!("See [`{title}`](#{anchor}).")
+}
+
+fn field_description(field: &Value) -> String {
+    let words: Vec<_> = text(&field["description"]).split_whitespace().collect();
+    words.join(" ").replace(LOGGED, "*Logged.*")
+}
+
+fn is_secret_reference(schema: &Value) -> bool {
+    fields(schema).len() == 1 && schema["properties"]["name"]["description"] == SECRET_NAME
 }
 
 /// Whether two objects have the same several fields. Repeating a single field is as short as referring to it.
@@ -172,6 +166,7 @@ fn type_name(schema: &Value) -> String {
     }
     match schema["type"].as_str() {
         Some("array") => format!("list of {}", type_name(&schema["items"])),
+        Some("object") if is_secret_reference(schema) => "Secret reference".to_owned(),
         Some("object") if schema.get("additionalProperties").is_some() => "map".to_owned(),
         Some(name) => name.to_owned(),
         None => "integer or string".to_owned(),

@@ -7,12 +7,16 @@ use crate::golden;
 use crate::markdown::Page;
 
 const OPENAPI: &str = include_str!("../../../../docs/reference/openapi.yaml");
+/// Replaces a row that nearly every route would have.
+const PROBLEMS: &str =
+    "A status that a route does not list is an error of the sidecar, with a [Problem](#problem).";
 
 #[test]
 fn the_page_is_current() {
     let file = Document(serde_yaml::from_str(OPENAPI).unwrap());
     let mut page = Page::new("Local API reference", "openapi.yaml");
     page.text(description(&file.0["info"]));
+    page.text(PROBLEMS);
     page.heading(2, "Restricted access");
     page.text(description(&file.0["components"]["securitySchemes"]["token"]));
     for tag in items(&file.0["tags"]) {
@@ -23,10 +27,23 @@ fn the_page_is_current() {
         if schema["type"] == "object" {
             page.heading(3, name);
             page.text(description(schema));
-            page.table(["Field", "Type", "Description"], &file.field_rows("", schema));
+            write_fields(&mut page, file.field_rows("", schema));
         }
     }
     golden::assert_current("../docs/reference/local-api.md", &page.finish());
+}
+
+/// Fields with the same type and description share a row, unless they are nested.
+fn write_fields(page: &mut Page, fields: Vec<[String; 3]>) {
+    let mut rows: Vec<[String; 3]> = Vec::new();
+    for field in fields {
+        let is_nested = |row: &[String; 3]| row[0].contains('.');
+        match rows.iter_mut().find(|row| row[1..] == field[1..] && !is_nested(row) && !is_nested(&field)) {
+            Some([names, ..]) => *names = format!("{names}, {}", field[0]),
+            None => rows.push(field),
+        }
+    }
+    page.table(["Field", "Type", "Description"], &rows);
 }
 
 struct Document(Value);
@@ -57,6 +74,8 @@ impl Document {
 
         let parameters = items(&item["parameters"]).chain(items(&operation["parameters"]));
         let mut rows: Vec<_> = parameters.map(|parameter| self.parameter_row(parameter)).collect();
+        // The heading already shows these.
+        rows.retain(|[_, place, kind, text]| place != "path" || kind != "string" || !text.trim().is_empty());
         if let Some(body) = operation.get("requestBody") {
             rows.push([
                 "Body".to_owned(),
@@ -68,7 +87,9 @@ impl Document {
         page.table(["Parameter", "In", "Type", "Description"], &rows);
 
         let responses = entries(&operation["responses"]);
-        let rows: Vec<_> = responses.map(|(status, response)| self.response_row(status, response)).collect();
+        let mut rows: Vec<_> =
+            responses.map(|(status, response)| self.response_row(status, response)).collect();
+        rows.retain(|[status, body, _]| status != "Any other" || body != "[Problem](#problem)");
         page.table(["Status", "Body", "Description"], &rows);
     }
 

@@ -1,6 +1,6 @@
 //! Provokes each finding by changing manifests that have none.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::{Value, json};
@@ -11,7 +11,6 @@ use crate::manifest::Object;
 use crate::manifest::workload::items;
 use crate::render::finding::Level;
 
-const GUIDE: &str = include_str!("../../../../../docs/reference/production-checks.md");
 /// `class` and `container` are inserted into `engine` and `pods`. The policy and the budget select other pods.
 const SOUND: &str = "
 class:
@@ -147,10 +146,10 @@ fn merge(target: &mut Value, patch: &Value) {
     fields.retain(|_, value| !value.is_null());
 }
 
-#[test]
-fn each_finding_is_provoked_and_has_its_row_in_the_guide() {
+/// Checks that each case has exactly its findings, and returns the level of every reason.
+pub(crate) fn provoke_each_finding() -> BTreeMap<String, Level> {
     // Only running sidecars can provoke this one.
-    let mut rows = BTreeSet::from(["| `StoreNotCompared` | Failure |".to_owned()]);
+    let mut levels = BTreeMap::from([("StoreNotCompared".to_owned(), Level::Failure)]);
     for (expected, patch) in CASES.lines().filter_map(|line| line.split_once('|')) {
         let patch = patch.replace("KAFKA", "bootstrapServers: [k], tls: {clientSecret: {name: s}}");
         let patch = patch.replace("MODELS", "volumes: [{name: m, persistentVolumeClaim: {claimName: m}}]");
@@ -183,15 +182,10 @@ fn each_finding_is_provoked_and_has_its_row_in_the_guide() {
         let mut distinct = reasons.clone();
         distinct.dedup();
         assert_eq!(distinct.join(" "), expected.trim(), "{patch}");
-        rows.extend(
-            findings
-                .iter()
-                .zip(reasons)
-                .map(|(finding, reason)| format!("| `{reason}` | {:?} |", finding.level)),
-        );
+        for (finding, reason) in findings.iter().zip(reasons) {
+            let level = levels.entry(reason.to_owned()).or_insert(finding.level);
+            assert_eq!(*level, finding.level, "{reason} has two levels");
+        }
     }
-    for row in &rows {
-        assert!(GUIDE.contains(row), "{row}");
-    }
-    assert_eq!(GUIDE.matches("| Failure |").count() + GUIDE.matches("| Warning |").count(), rows.len());
+    levels
 }
