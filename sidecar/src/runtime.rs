@@ -16,6 +16,28 @@
 //! One client's write therefore passes three of the leader's threads. The main thread gives it to the log's writer and
 //! to the followers. Once it is committed, the replica's thread delivers it, and the main thread responds.
 //!
+//! # The cost of a command
+//!
+//! This is a Raft leader's CPU time for replicated writes of 200 bytes, first by thread and then by symbol:
+//!
+//! | Share | 1 client | 64 clients |
+//! | --- | --- | --- |
+//! | The main thread: clients, proposals and Raft | 62% | 50% |
+//! | The replica's thread: deliveries and the journal | 25% | 44% |
+//! | The log's writer | 13% | 6% |
+//! | | | |
+//! | The kernel | 27% | 24% |
+//! | Decree, with what is inlined into it | 15% | 16% |
+//! | Tokio and futures | 14% | 11% |
+//! | libc, such as `malloc` and `memmove` | 12% | 16% |
+//! | HTTP and TLS | 11% | 14% |
+//! | openraft | 6% | 2% |
+//! | The standard library and other crates | 16% | 17% |
+//!
+//! Each column is one `perf record -e cpu-clock` of about ten seconds, in the group of `sidecar/pgo/train.sh`. It ran
+//! with the `release` profile, on two cores that other work shared. On Kafka, in the benchmark `order --limit` with the
+//! `dev` profile and without batches, reading the log takes about 4%, the delivery 30%, and the journal 12%.
+//!
 //! # Profiling
 //!
 //! No function dominates the CPU profile. The cost is spread over many allocations, system calls and thread switches,

@@ -20,6 +20,13 @@ const STYLE: &str = "text{font:13px Helvetica,Arial,sans-serif;fill:#1f2328}.tit
     .muted,.tick{fill:#59636e}.tick{text-anchor:middle}.end{text-anchor:end}.stripe{fill:#f6f8fa}\
     .grid{stroke:#d1d9e0}.parity{stroke:#1f2328}.range{stroke:#80b8f0;stroke-width:6}circle{fill:#0550ae}";
 
+/// The records that have a row in the Markdown `page`. The others are variants, which only the results file keeps.
+#[must_use]
+pub fn shown_on(page: &str, mut records: Vec<Record>) -> Vec<Record> {
+    records.retain(|record| page.contains(&format!("\n| {} |", record.work)));
+    records
+}
+
 /// Displays as an SVG document.
 #[derive(Debug)]
 pub struct Chart<'a>(pub &'a [Record]);
@@ -142,9 +149,10 @@ mod tests {
         let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs");
         let records = results::read(&docs.join("benchmarks.jsonl")).unwrap();
         let read = |name| std::fs::read_to_string(docs.join(name)).unwrap();
+        let page = read("benchmarks.md");
+        let records = shown_on(&page, records);
         let is_current = read("benchmarks.svg") == Chart(&records).to_string();
         assert!(is_current, "run: cargo run -p decree-bench --bin chart -- docs/benchmarks.jsonl");
-        let page = read("benchmarks.md");
         for Record { work, ratios, .. } in records {
             let start = format!("| {work} |");
             let end = format!("| {ratios} |");
