@@ -9,7 +9,7 @@ const timers = require('node:timers');
 const timerPromises = require('node:timers/promises');
 const { connectionTimer } = require('./clients.cjs');
 const { Clock, Context } = require('./command.cjs');
-const { notePollingEnd } = require('./debounces.cjs');
+const { notePollingEnd, noteRescheduling } = require('./debounces.cjs');
 const { SHORT_WAIT_MS } = require('./instant.cjs');
 const { patch } = require('./patch.cjs');
 const { noteTimer } = require('./ticking-loops.cjs');
@@ -147,10 +147,14 @@ function follow(callback, delay, repeats) {
     );
     const { clock } = context;
     const wasPolling = repeats ? clock.isPolling : parent.clock.isPolling;
+    clock.latestPeriod = 0;
     const result = runIn(context, callback, this, args);
     const runsAgain = repeats ? !isCleared(this) : clock.latestPeriod === wait.period;
     clock.isPolling = clock.wasRead && runsAgain;
-    if (wasPolling && clock.wasRead && !runsAgain) notePollingEnd(parent.command, wait.due, wait.period);
+    if (clock.wasRead && !runsAgain) {
+      if (wasPolling) notePollingEnd(parent.command, wait.due, wait.period);
+      if (repeats && clock.latestPeriod > 0) noteRescheduling(parent.command, wait.period);
+    }
     return result;
   };
   return function (...args) {

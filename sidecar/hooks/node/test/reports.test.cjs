@@ -39,10 +39,28 @@ describe('reports', { concurrency: true }, () => {
       await replica.run(COMMAND, poll, 2_200);
       assert.equal(warning('debounce'), '');
       await replica.run(COMMAND, poll, 50);
-      assert.match(warning('debounce'), /^A debounce or similar timer of 50 ms in command 7 took 2 s/);
+      assert.match(warning('debounce'), /^A debounce or similar timer of 50 ms in command 7 can take 2 s/);
       assert.equal(await replica.stopAndReadErrors(), `decree: warning: ${warning('debounce')}\n`);
     });
   }
+
+  test('a debounce that replaces its interval after the response is reported, but not an interval that ends', async (t) => {
+    const { replica, warning } = await start(t);
+    for (const isPostponed of [false, true]) {
+      await replica.run(COMMAND, ({ shared }, isPostponed) => {
+        const due = Date.now() + 300;
+        shared.done = new Promise((resolve) => {
+          const timer = setInterval(() => {
+            clearInterval(timer);
+            if (Date.now() < due && isPostponed) setTimeout(resolve, due - Date.now());
+            else resolve();
+          }, 50);
+        });
+      }, isPostponed);
+      await replica.read(({ shared }) => shared.done);
+      assert.equal(warning('debounce').includes('timer of 50 ms'), isPostponed);
+    }
+  });
 
   test('a leftover timer that delays commands is reported with its route, but not an awaited one', async (t) => {
     const { replica, warning } = await start(t, { program: path.join(__dirname, 'support/frameworks.cjs') });
