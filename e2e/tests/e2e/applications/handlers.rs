@@ -1,0 +1,6 @@
+//! Handlers that go on after their responses: their recorded calls, the reads that wait for them, and their workers.
+
+mod calls;
+mod project;
+mod reads;
+mod workers;

@@ -1,0 +1,27 @@
+// Responds with 202, and then asks its model after each of the request's delays.
+'use strict';
+
+const { createServer } = require('node:http');
+const { json } = require('node:stream/consumers');
+const { setTimeout: sleep } = require('node:timers/promises');
+
+const MODEL = `http://${process.env.DECREE_API}/v1/upstreams/llm/`;
+/** @type {Record<string, string[]>} */
+const jobs = {};
+
+createServer(async (request, response) => {
+  if (request.method === 'GET') {
+    response.end(JSON.stringify(jobs));
+    return;
+  }
+  const name = String(request.url).split('/')[2];
+  const delays = /** @type {number[]} */ (await json(request));
+  if (name === 'timer') setTimeout(() => {}, 600);
+  response.statusCode = 202;
+  response.end();
+  for (const [number, delay] of delays.entries()) {
+    await sleep(delay * 1000);
+    const answer = await (await fetch(MODEL, { method: 'POST', body: `${name}-${number}` })).text();
+    (jobs[name] ??= []).push(answer);
+  }
+}).listen(Number(process.env.PORT), '127.0.0.1');
