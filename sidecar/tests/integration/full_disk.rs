@@ -91,7 +91,7 @@ async fn child_sidecar() {
             progress = finished => Ok(if progress.unwrap().calls_for.is_some() { RESTART_REQUESTED } else { DONE }),
         }
     };
-    let code = result.await.unwrap_or_else(|error: decree_sidecar::replica::Error| {
+    let code = Box::pin(result).await.unwrap_or_else(|error: decree_sidecar::replica::Error| {
         println!("{error}");
         FAILED
     });
