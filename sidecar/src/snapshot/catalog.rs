@@ -169,6 +169,12 @@ impl Catalog {
         recent.or_else(|| self.of(class).next()).map(|manifest| manifest.id.position)
     }
 
+    /// The position from which the next snapshot of commands may have to read the log. That is the log's start if no
+    /// snapshot is trusted, for example because all include a skipped command.
+    pub(super) fn history_needed_from(&self, class: &str, keep: u32) -> Position {
+        self.trusted_of(class).next().and(self.oldest_base(class, keep)).unwrap_or_default()
+    }
+
     /// Whether any snapshot is damaged or not sound.
     pub(super) fn has_doubtful(&self) -> bool {
         self.damaged().next().is_some() || !self.snapshots.iter().all(|manifest| self.is_sound(manifest))
@@ -184,7 +190,8 @@ impl Catalog {
     /// those at the positions `retained`. Manifests come first.
     ///
     /// Files newer than the newest snapshot may belong to an upload in progress. A damaged file stays as evidence
-    /// until it is older than the newest `keep`. Files of other logs are included only with `foreign`.
+    /// until it is older than the newest `keep`, and one of those is trusted. Files of other logs are included only with
+    /// `foreign`.
     pub(super) fn garbage(
         &self,
         class: &str,
@@ -213,10 +220,11 @@ impl Catalog {
         let manifests = kept.iter().map(|manifest| manifest.name());
         let needed: BTreeSet<String> =
             parts.chain(manifests.flat_map(|name| [format!("{name}{REJECTED_SUFFIX}"), name])).collect();
+        let has_trusted = self.trusted_of(class).next().is_some();
         let is_garbage = |name: &&String| match self.lineage.position_of(name) {
             None => foreign,
             Some(position) if self.is_damaged(name) || name.ends_with(DAMAGED_SUFFIX) => {
-                position < oldest.id.position
+                has_trusted && position < oldest.id.position
             }
             Some(position) => position < newest.id.position && !needed.contains(*name),
         };
@@ -277,6 +285,27 @@ pub(super) mod tests {
         catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(15) });
         assert_eq!(trusted(&catalog), [10]);
         assert_eq!(catalog.garbage("a", 1, &[], false), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_skip_before_every_snapshot_makes_the_next_one_need_the_whole_history() {
+        let mut catalog = catalog(&[manifest("a", 10), manifest("a", 20)]);
+        assert_eq!(catalog.history_needed_from("a", 2), Position(10));
+        let log = catalog.snapshots[0].id.log.clone();
+        catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(5) });
+        assert_eq!(catalog.history_needed_from("a", 2), Position(0));
+    }
+
+    #[test]
+    fn damage_is_reported_until_a_trusted_snapshot_replaces_it() {
+        let marker = format!("{}{DAMAGED_SUFFIX}", manifest("a", 10).name());
+        for origin_of in [Some(Position(20)), None] {
+            let mut later = manifest("a", 20);
+            later.id.origin_of = origin_of;
+            let mut catalog = catalog(&[later]);
+            catalog.files.insert(marker.clone(), 0);
+            assert_eq!(catalog.garbage("a", 1, &[], false).contains(&marker), origin_of.is_none());
+        }
     }
 
     #[test]

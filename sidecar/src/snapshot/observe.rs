@@ -129,9 +129,9 @@ impl Snapshots {
             return None;
         }
         let catalog = self.0.catalog.borrow();
-        let oldest = catalog
+        let needed = catalog
             .as_ref()
-            .and_then(|catalog| catalog.oldest_base(&settings.class, settings.configured.keep));
-        Some(oldest.unwrap_or_default())
+            .map(|catalog| catalog.history_needed_from(&settings.class, settings.configured.keep));
+        Some(needed.unwrap_or_default())
     }
 }
