@@ -184,7 +184,8 @@ impl ApplyLoop {
     /// reproduce.
     async fn start_rebuild(&mut self, why: &str) -> Result<(), Halt> {
         // A replaced worker is not among these losses: it matched the log for as long as it ran.
-        let matched_log = self.context.state.status.read().delivery.recorded.lost.is_none();
+        let is_lost = self.context.state.status.read().delivery.recorded.lost.is_some();
+        let matched_log = !is_lost && self.context.state.history.read().missing.trouble().is_none();
         self.pipeline.checkpointer.target_current_position();
         self.pipeline.dispatcher.start_rebuild().await;
         self.pipeline.start_over(matched_log)?;
