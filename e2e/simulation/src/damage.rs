@@ -73,6 +73,9 @@ pub(crate) struct DamagedFile {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Damage {
     pub(crate) defects: Vec<Defect>,
+    /// The number of defects, and the position, before the class was last seen to be healthy.
+    pub(crate) repaired_defects: usize,
+    pub(crate) repaired_at: Position,
     /// The defect whose outcomes each pod's sidecar holds. They outlast the application, until its rebuild begins.
     pub(crate) held: BTreeMap<String, DefectId>,
     /// The defects that have caused each response.

@@ -1,14 +1,13 @@
 //! The checks that run after every step. Those on deliveries, responses and events are made where these occur.
 
 use decree_sidecar::simulation::StoredSnapshot;
-use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 
 use crate::application::response;
 use crate::pod::Pod;
 use crate::scenario::{CLASSES, ROLLING};
 use crate::world::World;
-use crate::{disputes, sharing};
+use crate::{disputes, liveness, sharing};
 
 /// A Ready replica equals the model at its position. It may also hold later commands, each with its serial result.
 ///
@@ -52,7 +51,11 @@ pub(crate) fn check_replica(pod: &Pod) {
 /// Only a difference is reported as one. A failed state check is none.
 pub(crate) fn check_reports(pod: &Pod) {
     let mut world = pod.application.process.world.lock();
-    if pod.reports(reason::DISPUTED) && !world.may_have_diverged(pod.class()) {
+    // The log keeps the hashes of a wrong state after its repair.
+    let may_have_wrong_hash = !world.damage[pod.class()].defects.is_empty();
+    let is_reported =
+        liveness::has_alarm(pod) || liveness::reports_replayed_state(pod) && !may_have_wrong_hash;
+    if is_reported && !world.may_have_diverged(pod.class()) {
         world.fail(&format!(
             "all agents have the same state, but {} reports {:?}",
             pod.name(),

@@ -20,6 +20,8 @@
 //! remain after the faults end. A simulated administrator reads the operator's and the agents' messages, and does only what
 //! they advise, such as skipping the command, releasing a fix or deleting a diverged pod.
 //!
+//! **Once the copies are equal, snapshots and events must resume and disputes must end, without a remedy.**
+//!
 //! Some seeds add a feature, with its own faults and checks:
 //!
 //! | Seeds | Feature | Checks |
@@ -38,6 +40,7 @@
 //! | The results of the one instance that was damaged. It must still get exactly the model's commands. | A diverged agent keeps serving. |
 //! | Its events and snapshots until the log contradicts it, and the results of pods that restore such a snapshot | A difference is not known before it is compared. |
 //! | The results of a wrong pod that a resync has chosen, and the trial load if no other pod serves | A resync keeps the chosen pod's outcomes. |
+//! | A reset of the digests, if they differ, if every pod's replay gave other responses, or if the only pod is disputed | Such pods take no snapshot, and only a second agent ends a dispute. |
 //! | A rebuild from a class's only snapshot, until its damaged file is put back | Damage is found when a file is read. |
 //! | Decisions in an accepted replay, and the calls of a command that another revision has replayed | Other code can apply a command. |
 //! | The calls of a skipped command, and the acknowledged decisions after it | Limits of skipping |
@@ -69,6 +72,7 @@ mod handover_crashes;
 mod handovers;
 mod instance;
 mod invariants;
+mod liveness;
 mod log;
 mod model;
 mod operator;

@@ -13,6 +13,7 @@ use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::events::Topic;
 use crate::faults::Faults;
+use crate::liveness::{self, Probe};
 use crate::operator::Operator;
 use crate::pod::Pod;
 use crate::scenario::ROLLING;
@@ -40,6 +41,7 @@ struct Run {
     administrator: Administrator,
     faults: Faults,
     workload: Option<Workload>,
+    probe: Option<Probe>,
     /// Empty if events are off.
     topics: Vec<Topic>,
 }
@@ -63,6 +65,7 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         administrator: Administrator::default(),
         faults: Faults::default(),
         topics,
+        probe: None,
     };
 
     let mut clients = Clients::default();
@@ -76,6 +79,10 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     if run.cluster.world.lock().scenario.shares_state {
         run.diverge_once_more(&mut clients).await?;
         run.converge(RECOVERY_TIMEOUT * factor).await?;
+    }
+    // Not in every run, because a new snapshot spares the last pods the replay of the faults.
+    if run.cluster.pods.iter().any(liveness::has_alarm) || run.cluster.once_in(2) {
+        run.check_liveness(RECOVERY_TIMEOUT * factor).await?;
     }
     // Only without traffic can the history confirm a whole replay.
     let is_claimed = run.cluster.world.lock().releases.is_claimed;
@@ -113,6 +120,9 @@ impl Run {
     /// Lets the surroundings act once, and then the sidecars until the next tick.
     async fn tick(&mut self) -> Result<(), String> {
         self.faults.tick(&mut self.cluster, &mut self.operator);
+        if let Some(probe) = &mut self.probe {
+            probe.tick(&mut self.cluster.world.lock());
+        }
         if let Some(workload) = &mut self.workload {
             workload.tick(&mut self.cluster);
         }
@@ -192,6 +202,18 @@ impl Run {
         Ok(())
     }
 
+    async fn check_liveness(&mut self, timeout: Duration) -> Result<(), String> {
+        tracing::info!("snapshots and events must resume");
+        self.probe = Some(Probe::default());
+        let paced =
+            self.cluster.pods.iter().filter_map(|pod| pod.sidecar.as_ref()?.paced().snapshot_ms).max();
+        self.converge(timeout + Duration::from_millis(paced.unwrap_or(0))).await?;
+        if let Some(probe) = self.probe.take() {
+            probe.finish(&self.cluster);
+        }
+        Ok(())
+    }
+
     fn verdict(&self) -> Result<(), String> {
         invariants::check_rebuilds(&mut self.cluster.world.lock());
         let violation = self.cluster.world.lock().violation.take();
@@ -212,7 +234,7 @@ impl Run {
     /// Runs until the rollout is finished, every agent is Ready after the last command, and every event is emitted.
     async fn converge(&mut self, timeout: Duration) -> Result<(), String> {
         let mut deadline = simulation::now() + timeout;
-        while let Some(laggard) = self.laggard() {
+        while let Some(laggard) = self.laggard().or_else(|| self.probe.as_ref()?.laggard(&self.cluster)) {
             if simulation::now() > deadline {
                 let warnings = self.operator.planner.warnings();
                 return Err(self.explain(format!(

@@ -121,7 +121,7 @@ pub(crate) struct Scenario {
     pub(crate) classes: [Class; 2],
     pub(crate) dedup: Dedup,
     pub(crate) has_events: bool,
-    snapshot_every: u64,
+    pub(crate) snapshot_every: u64,
     keep: u32,
     /// The probability of a crash before an effect, and again after it.
     pub(crate) crash_rate: f64,

@@ -237,10 +237,11 @@ impl World {
         is_due
     }
 
-    /// Whether an application of the class has had a defect, or has replayed commands with other rules.
+    /// Whether an application of the class has had a defect, or has replayed commands with other rules, since its repair.
     pub(crate) fn may_have_diverged(&self, class: ClassId) -> bool {
-        !self.damage[class].defects.is_empty()
-            || class == ROLLING && self.releases.replays_of(Position(0)).any(Attempt::changes_rules)
+        let damage = &self.damage[class];
+        damage.defects.len() > damage.repaired_defects
+            || class == ROLLING && self.releases.replays_of(damage.repaired_at).any(Attempt::changes_rules)
     }
 
     pub(crate) fn count(&mut self, what: &'static str) {

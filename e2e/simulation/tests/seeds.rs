@@ -177,6 +177,7 @@ fn check_first_seeds(seeds: u64) {
         "disputed pods left alone",
         "restarts of a disputed pod's sidecar",
         "remedies by deleting a diverged pod",
+        "classes that take snapshots again after a divergence",
         "loads that fail halfway",
         "state checks that fail",
         "snapshot files damaged",

@@ -10,8 +10,8 @@ use super::{ACCEPT_REPLAY, Administrator, Engine, advised};
 use crate::cluster::Cluster;
 use crate::instance::Instance;
 use crate::pod::Pod;
-use crate::resyncs;
 use crate::scenario::{CLASSES, ClassId, ROLLING};
+use crate::{liveness, resyncs};
 
 /// How long a class gets to settle before the next remedy for `Diverged`.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -60,8 +60,8 @@ impl Administrator {
         if have_different_states(cluster, class) {
             self.record(cluster, "remedies by deleting the pods after a wrong snapshot", Position(0));
             cluster.replace_pods(|pod| pod.class() == class);
-        } else if cluster.world.lock().may_have_diverged(class) {
-            self.record(cluster, "remedies by a reset of the digests", Position(0));
+        } else if let Some(remedy) = liveness::needs_reset(cluster, class) {
+            self.record(cluster, remedy, Position(0));
             engine.operator.reset_digests(&mut cluster.world.lock(), class);
         }
     }
