@@ -10,6 +10,10 @@ const limiter = rateLimit({ windowMs: 3_600_000, limit: 2, keyGenerator: (reques
 let orders = 0;
 
 app.get('/orders', (_, response) => response.json(orders));
+app.post('/load', express.json({ strict: false }), (request, response) => {
+  orders = request.body;
+  response.end();
+});
 if (!process.env.UNLIMITED) app.post('/orders', limiter);
 app.post('/orders', async (_, response) => {
   if (target === undefined) return response.json(++orders);

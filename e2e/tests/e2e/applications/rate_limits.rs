@@ -7,28 +7,33 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use serde_json::json;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 
-use super::session::Session;
-use super::{send, start};
+use super::session::{Session, until};
+use super::state_checks::take_snapshot;
+use super::{problems, send, start};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/rate_limits.cjs");
 
-fn serve(directory: &Path, final_statuses: &[u16], variable: &str) -> Result<Session> {
+fn engine(final_statuses: &[u16]) -> Value {
     let class = json!({
         "class": "app",
         "app": {"port": 8000, "deterministic": {"runtime": "Node"}, "stateCheck": {"path": "/orders"}},
         "replicate": {"rules": [{"methods": ["POST"], "pathPrefix": "/", "finalStatuses": final_statuses}]},
     });
-    let engine = json!({
+    json!({
         "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "orders"},
         "spec": {"consensusGroup": {"name": "orders"}, "agents": [class]},
-    });
+    })
+}
+
+fn serve(directory: &Path, engine: &Value, flags: &[&str], variable: &str) -> Result<Session> {
     let manifest = directory.join("engine.json").display().to_string();
     std::fs::write(&manifest, engine.to_string())?;
     let modules =
         format!("NODE_PATH={}", Parts::locate()?.ensure_node_hook_tools(&Progress::new())?.display());
-    start(directory, &["-f", &manifest, "--check-replay", "--", "env", &modules, variable, "node", SCRIPT])
+    start(directory, &[flags, &["-f", &manifest, "--", "env", &modules, variable, "node", SCRIPT]].concat())
 }
 
 /// One client exceeds its limit, and another then writes.
@@ -48,7 +53,7 @@ fn order(base: &str, mut session: Session) -> Result<()> {
 #[ignore = "needs Node: cargo verify"]
 fn a_final_429_stops_only_its_own_client_and_is_repeated_in_a_replay() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let session = serve(directory.path(), &[429], "UNLIMITED=")?;
+    let session = serve(directory.path(), &engine(&[429]), &["--check-replay"], "UNLIMITED=")?;
     order(&session.url.clone(), session)
 }
 
@@ -56,7 +61,7 @@ fn a_final_429_stops_only_its_own_client_and_is_repeated_in_a_replay() -> Result
 #[ignore = "needs Node: cargo verify"]
 fn a_limiter_in_front_keeps_refused_requests_out_of_the_log() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let session = serve(directory.path(), &[], "UNLIMITED=1")?;
+    let session = serve(directory.path(), &engine(&[]), &["--check-replay"], "UNLIMITED=1")?;
     let modules = Parts::locate()?.ensure_node_hook_tools(&Progress::new())?;
     let mut command = Command::new(Parts::node()?);
     command.args([SCRIPT, &session.url]).env("NODE_PATH", modules).env_remove("PORT").stdout(Stdio::piped());
@@ -68,4 +73,35 @@ fn a_limiter_in_front_keeps_refused_requests_out_of_the_log() -> Result<()> {
     limiter.kill()?;
     limiter.wait()?;
     ordered
+}
+
+#[test]
+#[ignore = "needs Node: cargo verify --full"]
+fn a_copy_whose_snapshot_lacks_the_counters_gets_a_newer_one_and_keeps_a_warning() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut engine = engine(&[429]);
+    engine["spec"]["snapshots"] = json!({});
+    let class = &mut engine["spec"]["agents"][0];
+    class["snapshot"] = json!({"http": {"save": "/orders", "load": "/load"}});
+    class["rollout"] = json!({"strategy": "Handover"});
+    let session = serve(directory.path(), &engine, &[], "UNLIMITED=")?;
+    let agent = session.agents()?.remove(0);
+    let order = |client: &str| send(&session.url, "POST", "/orders", &[("x-client", client)], "");
+    ensure!([order("ann")?.status, order("ann")?.status] == [200; 2]);
+    take_snapshot(&session)?;
+    ensure!(order("ann")?.status == 429);
+    until("the record of the refusal", || {
+        let history = send(&format!("http://{}", agent.api), "GET", "/v1/inspect/history", &[], "")?;
+        Ok(history.body.contains(r#""recorded":429"#).then_some(()))
+    })?;
+    kill_process(
+        agent.application_pid.and_then(Pid::from_raw).context("find the application")?,
+        Signal::KILL,
+    )?;
+    until("the recovery", || Ok((problems(&agent)? == ["LimiterNotRestored"]).then_some(())))?;
+    ensure!(order("bob")?.status == 200);
+    for (agent, _) in session.settled()? {
+        ensure!(agent.get("/orders")? == 3);
+    }
+    Ok(())
 }

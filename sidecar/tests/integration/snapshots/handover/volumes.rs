@@ -271,9 +271,14 @@ fn new_rules_for_the_hash_contradict_neither_an_earlier_check_nor_an_earlier_sna
     until("the snapshot", || (0..3).all(|n| pods.kept(n).pop() >= position));
     pods.write(1);
     until_checked(&pods, true);
+    // A static group raises its level when its sidecars start.
     for member in &mut pods.members.all {
+        member.kill();
         member.reconfigure_group(|group| group.fixed.as_mut().unwrap().settings.level = Some(INDEXES_LEVEL));
     }
+    pods.want("old", 1);
+    pods.members.extend("fileChecks", json!({"a": 1000}));
+    pods.members.start();
     until_checked(&pods, false);
     pods.replace_pod(1, "old");
     pods.start_application(1);
