@@ -12,7 +12,7 @@ use decree_sidecar::log::Log;
 use futures::FutureExt;
 use tokio::time::timeout;
 
-use super::group::{Group, append, id, read};
+use super::group::{Group, address, append, id, read};
 use crate::wait::{WAIT_TIMEOUT, eventually};
 
 async fn wait_until_closed(folder: &Path) {
@@ -73,5 +73,34 @@ async fn a_store_that_was_set_aside_is_deleted_only_when_the_disk_is_nearly_full
     assert!(set_aside.exists());
     group.fill(0);
     eventually("it is deleted", async || !set_aside.exists()).await;
+    group.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_member_is_not_fenced_by_a_new_leader_that_gets_none_of_its_responses() {
+    let mut group = Group::of(3).await;
+    group.stop(2);
+    for n in 0..60 {
+        append(group.at(0), n).await;
+    }
+    let leader = group.leader().await;
+    group.stop(leader);
+    group.restart(leader).await;
+    append(group.at(0), "in a new term").await;
+    for n in 0..2 {
+        group.network.hold(&address(2), &address(n));
+    }
+    group.restart(2).await;
+    for n in 0..5 {
+        let sent = group.network.sent(&address(2)).entries;
+        append(group.at(0), n).await;
+        eventually("the probe is repeated", async || group.network.sent(&address(2)).entries > sent).await;
+    }
+    for n in 0..2 {
+        group.network.release(&address(2), &address(n));
+    }
+    let position = append(group.at(0), "last").await;
+    eventually("it catches up", async || group.at(2).view().applied > position.0).await;
+    assert!(!group.folder(2).join("log/stale").exists());
     group.close().await;
 }
