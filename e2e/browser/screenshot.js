@@ -34,7 +34,10 @@ async function capture(view) {
 
 /** @param {Session} session */
 async function capturePayments(session) {
-  await page.goto(await session.startPayments());
+  const url = await session.startPayments();
+  // In Raft a learner never leads, so a leader named learner-0 would mislead. This write needs another leader.
+  await session.whileSuspended('learner', () => session.pay('first', FRAUD));
+  await page.goto(url);
   await capture('engines');
   await follow(page, 'payments');
   for (let number = 0, end = Date.now() + TRAFFIC_MS; Date.now() < end; number++) {

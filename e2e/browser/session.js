@@ -85,8 +85,7 @@ export class Session {
 
   /** Kills the last agent, and returns its name. Its application stays down until `releaseAgent`. */
   killAgent() {
-    /** @type {{name: string, sidecarPid: number, applicationPid: number}} */
-    const agent = JSON.parse(readFileSync(join(this.#state, 'agents.json'), 'utf8')).at(-1);
+    const agent = this.#agents().at(-1) ?? assert.fail('no agent runs');
     writeFileSync(this.#hold, '');
     for (const pid of [agent.applicationPid, agent.sidecarPid]) process.kill(pid, 'SIGKILL');
     return agent.name;
@@ -96,12 +95,32 @@ export class Session {
     rmSync(this.#hold);
   }
 
+  /**
+   * Suspends the sidecars of a class until `action` has finished.
+   * @param {string} className
+   * @param {() => Promise<unknown>} action
+   */
+  async whileSuspended(className, action) {
+    const agents = this.#agents().filter((agent) => agent.name.startsWith(`${className}-`));
+    for (const agent of agents) process.kill(agent.sidecarPid, 'SIGSTOP');
+    try {
+      await action();
+    } finally {
+      for (const agent of agents) process.kill(agent.sidecarPid, 'SIGCONT');
+    }
+  }
+
   async stop() {
     for (const child of this.#running.splice(0).filter(isRunning)) {
       child.kill('SIGINT');
       await once(child, 'exit', { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => child.kill('SIGKILL'));
     }
     rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  /** @returns {{name: string, sidecarPid: number, applicationPid: number}[]} */
+  #agents() {
+    return JSON.parse(readFileSync(join(this.#state, 'agents.json'), 'utf8'));
   }
 
   #export() {
