@@ -95,7 +95,12 @@ fn damage_snapshot(cluster: &Cluster, index: usize) {
     if world.damage[class].file.is_some() {
         return;
     }
-    let files = snapshot.iter().flat_map(|snapshot| &snapshot.objects);
+    // After a crash, a manifest can be stored again with other parts.
+    let versions = world.snapshots.iter().filter(|other| {
+        snapshot.is_some_and(|snapshot| other.class == snapshot.class && other.position == snapshot.position)
+            && other.objects.contains(&name)
+    });
+    let files = versions.flat_map(|snapshot| &snapshot.objects);
     let backup = files.filter_map(|file| Some((file.clone(), world.objects.get(file)?.clone()))).collect();
     let Some(content) = world.objects.get_mut(&name) else { return };
     tracing::info!(name, "a snapshot file is damaged");

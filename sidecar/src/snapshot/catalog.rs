@@ -289,10 +289,10 @@ pub(super) mod tests {
 
     #[test]
     fn a_skip_before_every_snapshot_makes_the_next_one_need_the_whole_history() {
-        let mut catalog = catalog(&[manifest("a", 10), manifest("a", 20)]);
-        assert_eq!(catalog.history_needed_from("a", 2), Position(10));
+        let mut catalog = catalog(&[manifest("a", 20), manifest("a", 30)]);
+        assert_eq!(catalog.history_needed_from("a", 2), Position(20));
         let log = catalog.snapshots[0].id.log.clone();
-        catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(5) });
+        catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(15) });
         assert_eq!(catalog.history_needed_from("a", 2), Position(0));
     }
 
