@@ -10,6 +10,9 @@ import time
 from pathlib import Path
 from typing import TypedDict
 
+# Otherwise ONNX Runtime reports its use to Microsoft, through a database that all local copies would share.
+os.environ["ORT_DISABLE_TELEMETRY"] = "1"
+
 import numpy as np
 import onnxruntime
 import waitress

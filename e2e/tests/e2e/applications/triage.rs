@@ -49,6 +49,7 @@ fn tickets_are_decided_as_the_guide_says() -> Result<()> {
     check_bad_input(&session)?;
     check_recovery(&session, &example)?;
     ensure!(session.interrupt()? && !session.output().contains("DIVERGED"), "the copies differ");
+    ensure!(!session.output().contains("SHARED FILE"), "the copies share a file");
     lint(&example)
 }
 
