@@ -161,7 +161,13 @@ fn run_without_failure(seeds: Range<u64>) -> Report {
 
 /// Every seed must pass, and every fault must occur at least once per hundred seeds.
 fn check_first_seeds(seeds: u64) {
-    let report = run_without_failure(0..seeds);
+    let mut report = run_without_failure(0..seeds);
+    // Few handovers are activated while the faults last. These further seeds aim a crash at the new application there.
+    for seed in [1229, 1369] {
+        for (what, count) in run_without_failure(seed..seed + 1).counts {
+            *report.counts.entry(what).or_default() += count;
+        }
+    }
     let expected = [
         "seeds passed",
         "crashes at a journal write",
