@@ -33,7 +33,7 @@ impl Page {
         self.text(&lines.join("\n"));
     }
 
-    /// Adds Markdown in which each paragraph of lines like `@NAME TEXT` stands for a table. `row` gets both parts.
+    /// Adds Markdown in which each paragraph of lines like `@NAME TEXT` becomes a table. `row` gets both parts.
     pub(crate) fn outline<const N: usize>(
         &mut self,
         outline: &str,

@@ -1,6 +1,6 @@
 //! Reports log time that is ahead of the local clock, on every backend.
 //!
-//! Log time never decreases. After one entry from a clock that was ahead, it stands still until that time arrives.
+//! Log time never decreases. After one entry from a clock that was ahead, it is frozen until that time arrives.
 
 use decree_wire::heartbeat::{Trouble, reason};
 

@@ -108,7 +108,7 @@ impl Day<'_> {
     }
 
     fn drain(&self) -> Result<()> {
-        // The S3 server stands in for a service outside the cluster, and would lose its objects.
+        // The S3 server simulates a service outside the cluster, and would lose its objects.
         let servers = self.namespace.list_json("pods", "server=s3")?;
         let pods = self.namespace.agent_pods(ENGINE)?;
         let mut nodes = pods.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str());

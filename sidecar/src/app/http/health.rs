@@ -35,7 +35,7 @@ pub(super) async fn check(
 ) -> Result<(), HealthError> {
     let has_replay_time = replay_header.is_some();
     let mut health = request(settings, tls, replay_header).await;
-    // The replay's time stands still until the check passes, so a warm-up period or a rate limit would never end.
+    // The replay's time is frozen until the check passes, so a warm-up period or a rate limit would never end.
     if has_replay_time && matches!(health, Err(HealthError::Unhealthy { .. })) {
         health = request(settings, tls, None).await;
     }
