@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use crate::session::{Agent, Session, client, until};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(900);
+/// Pacing can put an hour between two snapshots.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600).saturating_add(TIMEOUT);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The sidecars are idle once they use less than a quarter of a core for this long.
 const IDLE_TIME: Duration = Duration::from_secs(1);
@@ -99,7 +101,7 @@ impl Engine {
     /// Waits until every agent has a snapshot at `position` or later, and returns its position.
     pub(crate) fn wait_for_snapshot(&self, position: u64) -> Result<u64> {
         let agents = self.session.agents()?;
-        wait::until_every(POLL_INTERVAL, "a snapshot", TIMEOUT, || {
+        wait::until_every(POLL_INTERVAL, "a snapshot", SNAPSHOT_TIMEOUT, || {
             let mut common = u64::MAX;
             for agent in &agents {
                 let status = agent.status()?;

@@ -68,11 +68,13 @@ pub(crate) fn measure_cycles(engine: &Engine, workload: Workload, figures: &mut 
         cycles
     })?;
     let failed = writes.iter().filter(|write| write.has_failed).count();
-    writes.retain(|write| !write.has_failed && cycles.period.contains(&write.ended));
+    writes.retain(|write| cycles.period.contains(&write.ended));
+    // A write that timed out counts too.
+    let slowest = writes.iter().map(|write| write.took).max().context("find a write")?;
+    writes.retain(|write| !write.has_failed);
     writes.sort_by_key(|write| write.ended);
     let count = writes.len() as f64;
     let seconds = (cycles.period.end - cycles.period.start).as_secs_f64();
-    let slowest = writes.iter().map(|write| write.took).max().context("find a write")?;
     let silence = writes.windows(2).map(|pair| pair[1].ended - pair[0].ended).max().unwrap_or_default();
     figures.add("Snapshot cycles", format!("{} in {}", cycles.count, time(seconds)));
     figures.add("Writes", rate(count / seconds));
