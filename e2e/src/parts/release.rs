@@ -26,7 +26,7 @@ impl Release {
     pub const V0_2: Self = Self { commit: "04099b7a", level: 10, has_cli: true };
     pub const V0_3: Self = Self { commit: "0106faee", level: 15, has_cli: true };
     pub const V0_4: Self = Self { commit: "68199348", level: 19, has_cli: true };
-    pub const V0_5: Self = Self { commit: "3dc00f3a", level: 20, has_cli: false };
+    pub const V0_5: Self = Self { commit: "3dc00f3a", level: 20, has_cli: true };
 
     const ALL: [Self; 6] =
         [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
@@ -37,6 +37,15 @@ impl Release {
             let commits = Self::ALL.map(|release| release.commit).join(" or ");
             format!("{commit} is not a release; use {commits}")
         })
+    }
+
+    /// The package and the name of each program that the tests run.
+    fn programs(self) -> Vec<(&'static str, &'static str)> {
+        let mut programs = vec![("decree-operator", "decree-operator"), ("decree-sidecar", "decree-sidecar")];
+        if self.has_cli {
+            programs.push(("decree-cli", "decree"));
+        }
+        programs
     }
 }
 
@@ -51,11 +60,12 @@ const PROFILE: [&str; 4] = [
 const SIDECAR_BUILD: [&str; 4] = ["build", "--locked", "--profile=dist", "--package=decree-sidecar"];
 
 pub(super) fn recipe(release: Release) -> Recipe {
+    let programs = release.programs().into_iter().map(|(_, program)| program);
     Recipe {
         name: "decree",
         version: release.commit,
         files: Vec::new(),
-        flags: PROFILE.map(str::to_owned).into(),
+        flags: PROFILE.into_iter().chain(programs).map(str::to_owned).collect(),
     }
 }
 
@@ -99,10 +109,7 @@ pub(super) fn build(context: &BuildContext<'_>, release: Release, compiled: &Pat
     let mut cargo = Command::new("cargo");
     // With the test harness selected too, Cargo resolves the same features as for this checkout.
     cargo.args(["build", "--locked", "--package", "decree-e2e"]).current_dir(context.source);
-    let mut programs = vec![("decree-operator", "decree-operator"), ("decree-sidecar", "decree-sidecar")];
-    if release.has_cli {
-        programs.push(("decree-cli", "decree"));
-    }
+    let programs = release.programs();
     for &(package, program) in &programs {
         cargo.args(["--package", package, "--bin", program]);
     }

@@ -12,7 +12,7 @@ use super::model_server::python_tools;
 use super::session::{Session, until};
 use super::{problems, restore_second_agent, run, start, state_hashes};
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/stores.py");
+pub(super) const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/stores.py");
 
 /// Runs the script with these arguments, and with a volume check unless `flags` choose another.
 pub(super) fn serve(directory: &Path, flags: &[&str], python: &str, arguments: &[&str]) -> Result<Session> {

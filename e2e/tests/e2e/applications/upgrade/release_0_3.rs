@@ -6,7 +6,6 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::parts::{Parts, Release};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::endpoint::Event;
@@ -179,6 +178,5 @@ fn start(project: &Project, decree: &Path, state: &str, flags: &[&str]) -> Resul
 
 fn hand_over(project: &Project, session: &Session, limit: u64) -> Result<()> {
     set_limit(project, limit)?;
-    kill_process(Pid::from_child(&session.process), Signal::HUP)?;
-    until("the handover", || Ok(session.output().contains("every copy runs revision").then_some(())))
+    super::hand_over(session)
 }
