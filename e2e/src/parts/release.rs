@@ -49,11 +49,13 @@ impl Release {
     }
 }
 
-/// Compiles the release's crates quickly, and most of their dependencies with this checkout's settings.
-const PROFILE: [&str; 4] = [
+/// The quickest build. The releases' locked dependencies are older than this checkout's, so they share them only with each
+/// other, and only if all have the same settings.
+const PROFILE: [&str; 5] = [
+    "profile.dev.opt-level=0",
     r#"profile.dev.lto="off""#,
     "profile.dev.debug=false",
-    "profile.dev.package.decree-sidecar.opt-level=0",
+    "profile.dev.debug-assertions=false",
     r#"profile.dev.package."*".codegen-units=1"#,
 ];
 /// Cargo's arguments for a sidecar with the profile of released images.
@@ -102,13 +104,12 @@ fn check_out(context: &BuildContext<'_>, commit: &str) -> Result<()> {
     context.run(Command::new("find").arg(context.source).args(["-name", "*.rs", "-exec", "touch", "{}", "+"]))
 }
 
-/// Builds the release's programs for tests. Reuses the dependencies in `compiled`.
+/// Builds the release's programs for tests. Keeps their dependencies in `compiled`, for the other releases.
 pub(super) fn build(context: &BuildContext<'_>, release: Release, compiled: &Path) -> Result<()> {
     check_out(context, release.commit)?;
     let target = context.source.join("target");
     let mut cargo = Command::new("cargo");
-    // With the test harness selected too, Cargo resolves the same features as for this checkout.
-    cargo.args(["build", "--locked", "--package", "decree-e2e"]).current_dir(context.source);
+    cargo.args(["build", "--locked"]).current_dir(context.source);
     let programs = release.programs();
     for &(package, program) in &programs {
         cargo.args(["--package", package, "--bin", program]);
