@@ -10,7 +10,7 @@ use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::install::{self, NAMESPACE, RELEASE};
 use decree_e2e::{Namespace, TestCluster};
-use rcgen::{KeyPair, SigningKey};
+use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, SigningKey};
 use serde_json::{Value, json};
 
 use super::INSTALLATION;
@@ -122,7 +122,7 @@ fn only_the_writer_writes(namespace: &Namespace, other: &Namespace, agents: &[Ag
         ("missing", None, 401),
         ("expired", Some(sign(&key, header, &BASE64.encode(expired.to_string()))?), 401),
         ("unsigned", Some(format!("{}.{payload}.", BASE64.encode(r#"{"alg":"none"}"#))), 401),
-        ("other-key", Some(sign(&KeyPair::generate()?, header, payload)?), 401),
+        ("other-key", Some(sign(&KeyPair::generate_for(key.algorithm())?, header, payload)?), 401),
         ("other-audience", Some(issue(namespace, "other")?), 401),
         ("other-namespace", Some(issue(other, &audience)?), 403),
     ] {
@@ -147,13 +147,14 @@ fn put(name: &str, token: Option<String>) -> Request {
     }
 }
 
-/// An ES256 token. Its signature has the two integers of the DER form, in 32 bytes each.
+/// An ES384 token, like the API server's. Its signature has the two integers of the DER form, in 48 bytes each.
 fn sign(key: &KeyPair, header: &str, payload: &str) -> Result<String> {
+    ensure!(key.algorithm() == &PKCS_ECDSA_P384_SHA384, "the key is for {:?}, not ES384", key.algorithm());
     let message = format!("{header}.{payload}");
     let der = key.sign(message.as_bytes())?;
     let (first, rest) = der[4..].split_at(usize::from(der[3]));
     let integers =
-        [first, &rest[2..]].map(|integer| [&[0_u8; 32][..], integer].concat().split_off(integer.len()));
+        [first, &rest[2..]].map(|integer| [&[0_u8; 48][..], integer].concat().split_off(integer.len()));
     Ok(format!("{message}.{}", BASE64.encode(integers.concat())))
 }
 
