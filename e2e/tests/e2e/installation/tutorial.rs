@@ -86,6 +86,10 @@ impl<'a> Reader<'a> {
                 let run = self.run(script)?;
                 join(volumes)?.map(|()| run)
             })
+        } else if script.contains("helm upgrade ") {
+            // Unlike a reader's cluster, this one has an operator, whose old pods would inject their own sidecar image.
+            let run = self.run(script)?;
+            install::wait_for_rollout(namespace.cluster()).map(|()| run)
         } else if script.starts_with("decree check ") {
             // The page says that it can fail at first.
             namespace.wait("the production checks to pass", TIMEOUT, || self.run(script).map(Some))
