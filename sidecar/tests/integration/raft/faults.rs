@@ -12,7 +12,6 @@ use decree_sidecar::backend::raft::transport::rpc::{ProposeResult, RpcEnvelope, 
 use decree_sidecar::log::{Error, Log};
 use decree_wire::position::Position;
 use decree_wire::record::Record;
-use futures::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -273,15 +272,18 @@ async fn leadership_transfers_lose_no_acknowledged_entry() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_leader_rejects_proposals_once_its_backlog_is_full() {
-    let group = Group::of(3).await;
+    const RECORDS: usize = 20;
+    // A partitioned leader appends only until its lease ends. One batch therefore fills the backlog, and the lease is
+    // long enough for that batch to arrive on a busy machine.
+    let group = Group::with_timeout(3, 4 * ELECTION_TIMEOUT).await;
+    let record = Record { value: Some(Bytes::from(vec![0; 1 << 20])), headers: Vec::new() };
+    let record = codec::encode_record(&record);
     let leader = group.leader().await;
-    group.cut_off(leader);
     let member = group.at(leader);
     let incarnation = member.incarnation().await.unwrap().0;
     let id = member.id();
-    let record = Record { value: Some(Bytes::from(vec![0; 1 << 20])), headers: Vec::new() };
-    let propose = || {
-        let request = RpcRequest::Propose(vec![codec::encode_record(&record)]);
+    let propose = |count| {
+        let request = RpcRequest::Propose(vec![record.clone(); count]);
         member.handle_rpc(RpcEnvelope {
             incarnation: incarnation.clone(),
             from: id,
@@ -289,17 +291,16 @@ async fn a_partitioned_leader_rejects_proposals_once_its_backlog_is_full() {
             question: request,
         })
     };
-    let first = join_all((0..20).map(|_| propose()));
-    let until_full = async {
-        eventually("the backlog is full", async || {
-            // Until the backlog is full, an accepted proposal gets no response.
-            let attempt = tokio::time::timeout(Duration::from_millis(100), propose()).await;
-            attempt.is_ok_and(|response| response == Ok(RpcResponse::Propose(vec![ProposeResult::Full])))
-        })
-        .await;
-    };
-    let (results, ()) = tokio::join!(first, until_full);
-    assert_eq!(results.len(), 20);
+    let until_full = eventually("the backlog is full", async || {
+        // Until the backlog is full, an accepted proposal gets no response.
+        let attempt = tokio::time::timeout(Duration::from_millis(100), propose(1)).await;
+        attempt.is_ok_and(|response| response == Ok(RpcResponse::Propose(vec![ProposeResult::Full])))
+    });
+    group.cut_off(leader);
+    let (response, ()) = tokio::join!(propose(RECORDS), until_full);
+    let Ok(RpcResponse::Propose(results)) = response else { panic!("{response:?}") };
+    let unknown = results.iter().filter(|result| matches!(result, ProposeResult::Unknown(_))).count();
+    assert_eq!(unknown, RECORDS, "{results:?}");
     group.network.heal();
     progress(&group, leader).await;
     group.close().await;
