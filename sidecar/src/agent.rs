@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::document::{Class, Document, Mode};
-use decree_wire::heartbeat::{CallsFor, Trouble};
+use decree_wire::heartbeat::{CallsFor, State, Trouble, reason};
 use decree_wire::position::EngineName;
 use http::HeaderMap;
 use tokio::sync::watch;
@@ -34,6 +34,7 @@ pub mod readiness;
 pub mod shutdown;
 pub mod status;
 mod traffic;
+mod withdrawal;
 
 /// The log and the replica that applies it. Opened once the sidecar configuration is loaded.
 #[derive(Debug)]
@@ -249,6 +250,20 @@ impl Agent {
     /// Reasons why the agent is not ready. Empty if it is ready.
     #[must_use]
     pub fn unready(&self) -> Vec<Trouble> {
+        let mut troubles = self.blockers();
+        if troubles.is_empty() && self.is_applying() {
+            troubles.extend(self.0.features.withdrawal.lock().trouble());
+            troubles.extend(self.missing_write().filter(|_| self.has_substitute()));
+        }
+        let ready = troubles.is_empty();
+        if self.0.was_ready.swap(ready, Ordering::Relaxed) != ready {
+            tracing::info!(ready, why = ?troubles.iter().map(|t| &t.message).collect::<Vec<_>>(), "readiness changed");
+        }
+        troubles
+    }
+
+    /// The reasons to be unready, apart from those that need a substitute.
+    fn blockers(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(|inputs, _| readiness::unready(inputs));
         // A new, empty instance passes its health check before the apply loop has noticed it.
         if let Some(engine) = self.engine()
@@ -269,11 +284,37 @@ impl Agent {
         if let Some(member) = self.member() {
             member.add_unready(&mut troubles);
         }
-        let ready = troubles.is_empty();
-        if self.0.was_ready.swap(ready, Ordering::Relaxed) != ready {
-            tracing::info!(ready, why = ?troubles.iter().map(|t| &t.message).collect::<Vec<_>>(), "readiness changed");
-        }
         troubles
+    }
+
+    /// Whether the agent is active, has caught up since its start, and is not shutting down.
+    pub(crate) fn is_applying(&self) -> bool {
+        let is_running =
+            |engine: Arc<Engine>| engine.replica.with_progress(|progress| progress.state == State::Running);
+        self.phase() == Phase::Running && self.engine().is_some_and(is_running)
+    }
+
+    /// The report that the application lacks an acknowledged write, if it does.
+    pub(crate) fn missing_write(&self) -> Option<Trouble> {
+        self.engine()?.replica.with_progress(|progress| {
+            progress.warnings.iter().find(|warning| warning.reason == reason::WRITE_MISSING).cloned()
+        })
+    }
+
+    /// Whether other agents of the class may leave their traffic to this one. An agent that is ready only for lack of a
+    /// substitute does not qualify, or two faulty agents could each leave for the other.
+    pub(crate) fn can_substitute(&self) -> bool {
+        self.is_applying() && self.missing_write().is_none() && self.unready().is_empty()
+    }
+
+    /// Whether another agent has recently said that it can take this one's traffic. Raft members say so over the peer
+    /// port, and other agents in the log.
+    fn has_substitute(&self) -> bool {
+        if self.member().is_some() {
+            self.0.features.withdrawal.lock().has_substitute()
+        } else {
+            self.0.features.peer_lag.lock().any_keeps_up(Instant::now())
+        }
     }
 
     /// All current problems, including those that do not affect readiness.
@@ -281,6 +322,9 @@ impl Agent {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(readiness::troubles);
         troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
+        let stall = self.0.features.withdrawal.lock().trouble();
+        // Any other reason to be unready is nearer to the cause.
+        troubles.extend(stall.filter(|_| self.blockers().is_empty()));
         troubles.extend(self.0.blocked_operations.troubles());
         troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());

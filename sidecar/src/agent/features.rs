@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::lag::PeerLag;
 use super::traffic::Traffic;
+use super::withdrawal::Withdrawal;
 use crate::app::http::live::LiveResponses;
 use crate::backup::import::Import;
 use crate::config::Pod;
@@ -53,6 +54,7 @@ pub(crate) struct Features {
     pub(crate) handover: HandoverSlot,
     pub(crate) traffic: Traffic,
     pub(crate) peer_lag: Mutex<PeerLag>,
+    pub(crate) withdrawal: Mutex<Withdrawal>,
     pub(crate) live_responses: LiveResponses,
     extensions: OnceLock<watch::Receiver<LoadedExtensions>>,
 }

@@ -3,6 +3,8 @@
 //! Agents cannot read each other's heartbeats, so they compare through notes in the log. An agent whose lag is above
 //! `maxLag` says so, and those that keep up reply when their replicas reach that note. Only replies make an agent
 //! unready, and there are none in a shared outage.
+//!
+//! On Kafka and Pulsar, an agent that lacks a write appends the same note to find out whether another can serve.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +23,15 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// Limit on the agents that are counted, well above the size of any class.
 const MAX_PEERS: usize = 4096;
 
-/// What a lagging agent knows about the rest of its class. Empty while the agent keeps up.
+/// What an agent knows about the rest of its class. Empty unless it asks.
 #[derive(Debug, Default)]
 pub(crate) struct PeerLag {
     /// By pod, whether its last note said that it keeps up, and when that was read.
     peers: BTreeMap<String, (bool, Instant)>,
     /// Since when at least half of the class has kept up.
     outpaced_since: Option<Instant>,
+    /// Whether this agent asks although its own lag is within the limit.
+    is_within_limit: bool,
 }
 
 impl PeerLag {
@@ -41,14 +45,24 @@ impl PeerLag {
         self.outpaced_since = self.half_keeps_up(now).then_some(since.unwrap_or(now));
     }
 
+    pub(crate) fn set_within_limit(&mut self, is_within_limit: bool) {
+        self.is_within_limit = is_within_limit;
+    }
+
+    /// Whether another agent has recently said that it keeps up.
+    pub(crate) fn any_keeps_up(&self, now: Instant) -> bool {
+        self.count(true, now) > 0
+    }
+
     /// The interval at which this agent repeats that it lags.
     pub(crate) fn note_interval(&self, now: Instant) -> Duration {
-        if self.count(true, now) > 0 { NOTE_INTERVAL } else { OUTAGE_NOTE_INTERVAL }
+        if self.any_keeps_up(now) { NOTE_INTERVAL } else { OUTAGE_NOTE_INTERVAL }
     }
 
     /// Why this agent is not ready, if its lag is a reason.
     pub(crate) fn trouble(&self, now: Instant) -> Option<Trouble> {
-        (now >= self.outpaced_since? + SETTLE_TIME && self.half_keeps_up(now)).then(|| Trouble {
+        let is_outpaced = now >= self.outpaced_since? + SETTLE_TIME && self.half_keeps_up(now);
+        (is_outpaced && !self.is_within_limit).then(|| Trouble {
             reason: reason::LAGGING.into(),
             message: "This agent's lag is above spec.failureDetection.maxLag while at least half of its class keeps \
                       up. It is not ready until it catches up. Check whether its application is frozen or short of CPU."

@@ -3,6 +3,8 @@
 //! An unready pod leaves its Service. That helps if the fault is the pod's own, but makes an outage worse if every pod
 //! has it. Unavailable brokers or a lost quorum therefore do not make an agent unready, which would also stop local
 //! reads. Proposals fail, and the sidecar recovers when the backend does.
+//!
+//! This module sees only the agent itself. `lag` and `withdrawal` add the reasons that depend on the rest of the class.
 
 use decree_wire::heartbeat::{State, Trouble};
 

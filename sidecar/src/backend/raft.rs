@@ -24,6 +24,7 @@
 //! | `read_only` | A log for exports, over the archive or a stopped member's disk |
 //! | `mirror` | Ingesting from and publishing to Kafka |
 //! | `heartbeat` | Agent heartbeats, collected at the leader |
+//! | `commit_check`, `peer_health`, `slow_leader` | Finding a member that is cut off, or whose disk hangs or is slow |
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,6 +46,7 @@ pub mod append;
 pub(crate) mod archive;
 pub(crate) mod clock;
 pub mod codec;
+pub(crate) mod commit_check;
 pub(crate) mod compaction;
 pub mod config;
 pub mod heartbeat;
@@ -55,6 +57,7 @@ pub mod membership;
 pub mod metrics;
 pub mod mirror;
 pub mod node;
+pub(crate) mod peer_health;
 pub mod peers;
 pub mod read_index;
 pub(crate) mod read_only;
@@ -62,6 +65,7 @@ pub mod reader;
 pub mod recovery;
 pub mod sequencer;
 pub mod settings_scan;
+pub(crate) mod slow_leader;
 pub(crate) mod stopped;
 pub mod storage;
 pub mod transport;

@@ -1,5 +1,5 @@
 //! Appends and reads the notes through which the agents of a class compare their lag. There are none while every agent
-//! keeps up.
+//! keeps up and has every write.
 
 use std::time::Duration;
 
@@ -27,10 +27,10 @@ impl LagCheck<'_> {
     /// Runs until dropped.
     pub(super) async fn run(&self) {
         loop {
-            let result = if self.is_lagging() {
+            let result = if self.is_lagging() || self.needs_substitute() {
                 tokio::select! {
                     biased;
-                    () = self.until_caught_up() => Ok(()),
+                    () = self.until_recovered() => Ok(()),
                     result = self.report_lag() => result,
                 }
             } else {
@@ -45,25 +45,32 @@ impl LagCheck<'_> {
         }
     }
 
-    /// The lag and its limit. `None` if this agent takes no part.
-    fn lag(&self) -> Option<(Duration, Duration)> {
-        let max_lag = self.agent.features().max_lag()?;
+    /// The lag, and whether it is within the limit. `None` if this agent takes no part.
+    fn lag(&self) -> Option<(Duration, bool)> {
         if self.agent.phase() != Phase::Running {
             return None;
         }
-        Some((self.engine.replica.pace().running_lag()?, max_lag))
+        let lag = self.engine.replica.pace().running_lag()?;
+        Some((lag, self.agent.features().max_lag().is_none_or(|max_lag| lag <= max_lag)))
     }
 
     fn is_lagging(&self) -> bool {
-        self.lag().is_some_and(|(lag, max_lag)| lag > max_lag)
+        self.agent.features().max_lag().is_some() && self.lag().is_some_and(|(_, keeps_up)| !keeps_up)
     }
 
-    async fn until_caught_up(&self) {
+    /// A Raft member asks over the peer port instead, because the fault can last for days and its log has little room.
+    fn needs_substitute(&self) -> bool {
+        self.agent.member().is_none() && self.agent.missing_write().is_some() && self.agent.is_applying()
+    }
+
+    async fn until_recovered(&self) {
         loop {
-            sleep(POLL_INTERVAL).await;
-            if !self.is_lagging() {
+            let is_lagging = self.is_lagging();
+            if !is_lagging && !self.needs_substitute() {
                 return;
             }
+            self.agent.features().peer_lag.lock().set_within_limit(!is_lagging);
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -97,11 +104,11 @@ impl LagCheck<'_> {
         Ok(())
     }
 
-    /// Tells any lagging agents that this one can take their traffic, then waits until the next check.
+    /// Tells any agents that ask that this one can take their traffic, then waits until the next check.
     async fn reply(&self) -> Result<(), Error> {
         if let Some(passed) = self.engine.replica.pace().lag_note_passed()
-            && self.lag().is_some_and(|(lag, max_lag)| lag <= max_lag && owes_reply(passed.elapsed(), lag))
-            && self.agent.unready().is_empty()
+            && self.lag().is_some_and(|(lag, keeps_up)| keeps_up && owes_reply(passed.elapsed(), lag))
+            && self.agent.can_substitute()
         {
             self.append(true).await?;
             sleep(NOTE_INTERVAL).await;
@@ -118,3 +125,6 @@ impl LagCheck<'_> {
         self.engine.log.append(&entry).await
     }
 }
+
+#[cfg(test)]
+mod tests;

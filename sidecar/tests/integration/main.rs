@@ -36,6 +36,7 @@ mod recorded_calls;
 mod released_paths;
 mod replica;
 mod schedules;
+mod sick_members;
 mod sigkill;
 mod sigkill_both;
 mod snapshots;

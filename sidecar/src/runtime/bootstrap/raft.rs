@@ -48,6 +48,7 @@ use genesis::wait_for_group;
 mod certificates;
 mod compaction;
 mod genesis;
+mod health;
 #[cfg(feature = "kafka")]
 mod mirror;
 #[cfg(feature = "kafka")]
@@ -90,6 +91,7 @@ pub(super) async fn open(
     let heartbeats = HeartbeatStore::default();
     let peer_routes =
         router(adapter).merge(inbox::router(heartbeats.clone())).merge(discovery::router(member.clone()));
+    let peer_routes = peer_routes.merge(health::router(agent.clone()));
     let snapshots = &agent.features().snapshots;
     let peer_routes = peer_routes.merge(raft::compaction::peers::router(member.clone(), snapshots.clone()));
     let cluster = agent.document().map(|document| document.cluster.clone()).unwrap_or_default();
@@ -132,6 +134,8 @@ pub(super) async fn open(
         return Ok(None);
     };
     let comparing_clocks: BoxFuture<'static, ()> = Box::pin(ClockPoll::new(log.clone(), peers.clone()).run());
+    let checking_health: BoxFuture<'static, ()> =
+        Box::pin(health::run(agent.clone(), log.clone(), peers.clone()));
     member.set_log(log.clone());
     publisher.send_replace(Some(Arc::new(LeaderPublisher::new(
         MemberAdapter(member.clone()),
@@ -170,6 +174,7 @@ pub(super) async fn open(
                 () = run_mirror(agent, &mirror_log, genesis) => {}
                 () = compacting => {}
                 () = comparing_clocks => {}
+                () = checking_health => {}
             }
         });
         // A failed member exits at once. A graceful stop would wait for responses that may never come.

@@ -39,6 +39,7 @@ mod schema;
 mod seed;
 mod shared;
 mod startup;
+mod sync_times;
 mod write_counter;
 mod writer;
 
@@ -48,6 +49,7 @@ use schema::{Rows, row};
 pub(crate) use schema::{decode as decode_entry, encode as encode_entry};
 pub use seed::{OfflineStore, RESTORED, clear_restored, renew, restore};
 use shared::Shared;
+use sync_times::SyncTimes;
 use write_counter::WriteCounter;
 use writer::{Done, Write, Writer};
 
@@ -312,6 +314,15 @@ impl Store {
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
         self.shared.state().writing.map(|since| since.elapsed())
+    }
+
+    pub(crate) fn syncs(&self) -> SyncTimes {
+        self.shared.state().syncs.clone()
+    }
+
+    /// How long a sync currently takes: the recent median, or the age of the current write if that is more.
+    pub(crate) fn sync_time(&self) -> Option<Duration> {
+        self.syncs().median().max(self.writing_for())
     }
 
     /// Waits until all earlier writes are durable.

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::cache::{ByteBudget, Tail, size};
 use super::error::Error;
 use super::schema::Rows;
+use super::sync_times::SyncTimes;
 use crate::backend::raft::codec::Kind;
 use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::storage::genesis::Genesis;
@@ -59,6 +60,7 @@ pub(super) struct State {
     pub(super) pending_truncations: usize,
     /// When the current disk write started, or `None` if the writer is idle.
     pub(super) writing: Option<Instant>,
+    pub(super) syncs: SyncTimes,
 }
 
 impl State {

@@ -208,7 +208,8 @@ impl Writer {
         }
         let started = Instant::now();
         batch.commit()?;
-        self.synced.observe(started.elapsed().as_secs_f64());
+        let sync_time = started.elapsed();
+        self.synced.observe(sync_time.as_secs_f64());
         self.writes += 1;
         self.membership_changes = memberships;
         self.topic_changes = topics;
@@ -221,6 +222,7 @@ impl Writer {
             if published {
                 state.unpublished.get_or_insert_default();
             }
+            state.syncs.record(sync_time);
             state.pending_truncations -= group.truncations;
             if state.pending_truncations == 0 {
                 state.tail.flushed(next);
