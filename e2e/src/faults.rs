@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -160,15 +161,31 @@ impl ContainerProcess {
 
     /// Runs `work` on a new thread in the pod's network namespace.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        let path = format!("/proc/{}/ns/net", self.id());
+        let path = self.network_namespace();
         let enter_and_work = || {
-            let file = fs::File::open(&path).with_context(|| format!("open {path}"))?;
+            let file = fs::File::open(&path).with_context(|| format!("open {}", path.display()))?;
             move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
-                .with_context(|| format!("enter {path}"))?;
+                .with_context(|| format!("enter {}", path.display()))?;
             work()
         };
         std::thread::scope(|scope| scope.spawn(enter_and_work).join())
             .map_err(|_| anyhow!("a thread inside a pod panicked"))?
+    }
+
+    /// Silently drops the packets between the pod and one IP address, in both directions.
+    pub fn drop_traffic_with(&self, address: &str) -> Result<()> {
+        let namespace = self.network_namespace();
+        network::iptables_in(&namespace, &["-A", "INPUT", "-s", address, "-j", "DROP"])?;
+        network::iptables_in(&namespace, &["-A", "OUTPUT", "-d", address, "-j", "DROP"])
+    }
+
+    /// Reverts [`Self::drop_traffic_with`]. Nothing else uses the pod's filter table.
+    pub fn restore_traffic(&self) -> Result<()> {
+        network::iptables_in(&self.network_namespace(), &["-F"])
+    }
+
+    fn network_namespace(&self) -> PathBuf {
+        format!("/proc/{}/ns/net", self.id()).into()
     }
 
     /// The host PID.

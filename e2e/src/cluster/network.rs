@@ -1,5 +1,6 @@
 //! The test cluster's network: namespaces on one bridge, isolated from the host network.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -134,13 +135,15 @@ pub(crate) fn stop_queueing(cluster: &TestCluster, host: &str) -> Result<()> {
 }
 
 fn iptables(cluster: &TestCluster, host: &str, arguments: &[&str]) -> Result<()> {
+    iptables_in(&cluster.network_namespace(host), arguments)
+}
+
+/// Runs iptables in the network namespace with this path.
+pub(crate) fn iptables_in(namespace: &Path, arguments: &[&str]) -> Result<()> {
     let mut command = Command::new("nsenter");
-    command
-        .arg(format!("--net={}", cluster.network_namespace(host).display()))
-        .args(["--", "iptables", "-w"])
-        .args(arguments);
+    command.arg(format!("--net={}", namespace.display())).args(["--", "iptables", "-w"]).args(arguments);
     let status = run_uncaptured("iptables", &mut command, COMMAND_TIMEOUT)?;
-    ensure!(status.success(), "iptables {} on {host}", arguments.join(" "));
+    ensure!(status.success(), "iptables {} in {}", arguments.join(" "), namespace.display());
     Ok(())
 }
 

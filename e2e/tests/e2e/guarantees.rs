@@ -16,6 +16,7 @@ mod deterministic;
 mod divergence;
 mod exactly_once;
 mod group;
+mod group_cut_off;
 mod group_disk;
 mod group_kafka;
 mod group_loss;
