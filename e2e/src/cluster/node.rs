@@ -219,7 +219,8 @@ fn kubelet_config(cluster: &TestCluster, node: usize) -> String {
         "cgroupDriver": "cgroupfs",
         "cgroupsPerQOS": false,
         "enforceNodeAllocatable": [],
-        "localStorageCapacityIsolation": false,
+        // Evicts a pod that exceeds an emptyDir's size limit or its ephemeral storage limit.
+        "localStorageCapacityIsolation": true,
         // The disk is shared with the host, so disk pressure must not evict pods or delete images.
         "evictionHard": {},
         "imageGCHighThresholdPercent": 100,

@@ -1,7 +1,7 @@
 //! Disk faults: replaces a sidecar's state volume with a small disk that can be filled, or one that can be
 //! frozen.
 //!
-//! Test cluster nodes share one disk and do not limit emptyDir volumes. The volume is therefore copied and
+//! Test cluster nodes share one disk, so no write to an emptyDir fails. The volume is therefore copied and
 //! replaced while the sidecar is suspended, and the restarted sidecar finds its state on the new disk.
 
 use std::fs::{self, File};

@@ -57,6 +57,12 @@ spec:
       value: Pod
     - name: DECREE_APPLY_PATH
       value: /decisions
+    - name: DECREE_STATE_LIMIT
+      value: '1073741824'
+    - name: DECREE_DISK_LIMIT
+      valueFrom:
+        resourceFieldRef:
+          resource: limits.ephemeral-storage
     - name: DECREE_GRACE_SECONDS
       value: '7'
     image: decree/sidecar:pinned

@@ -58,6 +58,12 @@ spec:
       value: Container
     - name: DECREE_APPLY_PATH
       value: /decisions
+    - name: DECREE_STATE_LIMIT
+      value: '1073741824'
+    - name: DECREE_DISK_LIMIT
+      valueFrom:
+        resourceFieldRef:
+          resource: limits.ephemeral-storage
     image: decree/sidecar:pinned
     imagePullPolicy: IfNotPresent
     lifecycle:

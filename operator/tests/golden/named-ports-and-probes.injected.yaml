@@ -80,6 +80,12 @@ spec:
       value: '1'
     - name: DECREE_RESTART
       value: Container
+    - name: DECREE_STATE_LIMIT
+      value: '1073741824'
+    - name: DECREE_DISK_LIMIT
+      valueFrom:
+        resourceFieldRef:
+          resource: limits.ephemeral-storage
     - name: DECREE_LIVENESS
       value: '{"httpGet":{"path":"/health","port":8181,"scheme":"HTTP","headers":[["X-Probe","kubelet"]]},"periodSeconds":20,"timeoutSeconds":1,"failureThreshold":3,"successThreshold":1}'
     image: decree/sidecar:test

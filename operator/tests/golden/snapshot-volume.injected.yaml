@@ -46,6 +46,12 @@ spec:
       value: '1'
     - name: DECREE_RESTART
       value: Pod
+    - name: DECREE_STATE_LIMIT
+      value: '1073741824'
+    - name: DECREE_DISK_LIMIT
+      valueFrom:
+        resourceFieldRef:
+          resource: limits.ephemeral-storage
     - name: DECREE_VOLUME
       value: /var/lib/decree-volume
     image: decree/sidecar:test

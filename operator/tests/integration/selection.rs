@@ -283,6 +283,33 @@ fn a_members_state_limit_fits_its_ephemeral_storage_limit() {
 }
 
 #[test]
+fn without_a_group_the_state_limit_is_the_one_that_the_kubelet_enforces() {
+    let limit = |volume: Option<Value>, resources: Value| {
+        let mut engine = engine("single", &json!([agent("only", None)]));
+        let mut spec = json!({"containers": [{"name": "app"}]});
+        let mut sidecar = json!({"resources": resources});
+        if let Some(mut volume) = volume {
+            volume["name"] = json!("state");
+            spec["volumes"] = json!([volume]);
+            sidecar["volume"] = json!({"name": "state"});
+        }
+        engine.spec.sidecar = serde_json::from_value(sidecar).unwrap();
+        let pod: Pod = serde_json::from_value(pod(&engine_label("single"), &spec)).unwrap();
+        let admission = admit(&pod, "shop", &[engine], &Sidecar::new("decree/sidecar:test"));
+        let Admission::Injected { injection, .. } = admission else { panic!("{admission:?}") };
+        injection.state_limit
+    };
+    let unlimited = || Some(json!({"emptyDir": {}}));
+    let disk = || json!({"limits": {"ephemeral-storage": "2112Mi"}});
+    assert_eq!(limit(None, json!({})), Some(1 << 30));
+    assert_eq!(limit(Some(json!({"emptyDir": {"sizeLimit": "4Gi"}})), json!({})), Some(4 << 30));
+    assert_eq!(limit(Some(json!({"emptyDir": {"sizeLimit": "4Gi"}})), disk()), Some(2 << 30));
+    assert_eq!(limit(unlimited(), json!({})), None);
+    assert_eq!(limit(unlimited(), disk()), Some(2 << 30));
+    assert_eq!(limit(Some(json!({"persistentVolumeClaim": {"claimName": "state"}})), disk()), None);
+}
+
+#[test]
 fn a_container_that_another_webhook_adds_later_is_not_the_application() {
     let mut after = injected(&pod(&engine_label("single"), &app())).unwrap();
     after["spec"]["containers"].as_array_mut().unwrap().push(json!({"name": "added"}));

@@ -3,6 +3,7 @@
 mod added_class;
 mod faults;
 mod fixture;
+mod kept_copy;
 mod lag;
 mod total_loss;
 

@@ -128,9 +128,7 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
     if let Some(limits) = injection.pinned.batch {
         variables.push(literal(env::APPLY_BATCH, &limits.to_string()));
     }
-    if injection.member
-        && let Some(bytes) = injection.state_limit
-    {
+    if let Some(bytes) = injection.state_limit {
         variables.push(literal(env::STATE_LIMIT, &bytes.to_string()));
         variables.push(from_resource(env::DISK_LIMIT, "limits.ephemeral-storage"));
     }

@@ -98,7 +98,8 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, defaults: &Sidecar) -> Result<D
         // Pod-level resources cover the sidecar too. Adding container-level ones could make the pod invalid.
         sidecar.resources = ResourceRequirements::default();
     }
-    let state_limit = state_limit(&spec, &mut sidecar);
+    let member = engine.spec.consensus_group.is_some();
+    let state_limit = state_limit(&spec, member, &mut sidecar);
     if spec.security_context.as_ref().and_then(|context| context.run_as_user) == Some(0) {
         // Do not let the sidecar inherit root. A pod that may run as root may use any UID, even if the
         // cluster assigns them.
@@ -111,7 +112,7 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, defaults: &Sidecar) -> Result<D
         application: application.name.clone(),
         replicated: agent.replicate.is_some().then_some(agent.app.port),
         names_proxy_port: true,
-        member: engine.spec.consensus_group.is_some(),
+        member,
         // Kubernetes treats a negative value as one second.
         grace: spec.termination_grace_period_seconds.map(|seconds| u64::try_from(seconds).unwrap_or(1)),
         linger: linger(application),
@@ -148,12 +149,17 @@ fn check_state_volume(spec: &PodSpec, engine: &DecisionEngine, volume: Option<&s
 ///
 /// If any container has an ephemeral storage limit, this also gives the sidecar one that fits its state,
 /// unless one is configured.
-fn state_limit(spec: &PodSpec, sidecar: &mut Sidecar) -> Option<u64> {
+fn state_limit(spec: &PodSpec, member: bool, sidecar: &mut Sidecar) -> Option<u64> {
     let volume = volumes::state_limit(spec, sidecar.volume.as_deref())?;
     if all_containers(spec).any(limits_disk) {
         reserve_disk(&mut sidecar.resources, volume);
     }
-    Some(disk_for_state(&sidecar.resources).map_or(volume, |available| available.min(volume)))
+    let available = disk_for_state(&sidecar.resources);
+    // Only a member's log grows without bound, so no other sidecar is held to the default size.
+    if !member && sidecar.volume.as_ref().is_some_and(|name| volumes::size_limit(spec, name).is_none()) {
+        return available;
+    }
+    Some(available.map_or(volume, |available| available.min(volume)))
 }
 
 /// Rechecks an injected pod, because another webhook may have changed it, for example by adding a volume.

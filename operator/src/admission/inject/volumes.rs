@@ -40,11 +40,18 @@ const RUN_LIMIT: &str = "4Mi";
 #[must_use]
 pub fn state_limit(spec: &PodSpec, user_volume: Option<&str>) -> Option<u64> {
     let Some(user_volume) = user_volume else { return Some(STATE_LIMIT.1) };
-    let volume = spec.volumes.iter().flatten().find(|known| known.name == user_volume)?;
-    let size_limit = volume.empty_dir.as_ref()?.size_limit.as_ref().and_then(bytes);
-    // An absent or zero limit means unlimited. The state would then fill the nodes' disks, on all members at
-    // once.
-    Some(size_limit.filter(|bytes| *bytes > 0).unwrap_or(STATE_LIMIT.1))
+    empty_dir(spec, user_volume)?;
+    // Without a limit, the log would fill the nodes' disks, on all members at once.
+    Some(size_limit(spec, user_volume).unwrap_or(STATE_LIMIT.1))
+}
+
+/// The `sizeLimit` of the emptyDir called `name`. The kubelet takes zero for no limit.
+pub(super) fn size_limit(spec: &PodSpec, name: &str) -> Option<u64> {
+    bytes(empty_dir(spec, name)?.size_limit.as_ref()?).filter(|bytes| *bytes > 0)
+}
+
+fn empty_dir<'a>(spec: &'a PodSpec, name: &str) -> Option<&'a EmptyDirVolumeSource> {
+    spec.volumes.iter().flatten().find(|known| known.name == name)?.empty_dir.as_ref()
 }
 
 /// The volumes to add to the pod. `member` is whether it belongs to a group, and `user_volume` is the user's volume
