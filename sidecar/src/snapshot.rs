@@ -31,6 +31,7 @@ pub(crate) mod candidate;
 pub(crate) mod capture;
 pub(crate) mod catalog;
 pub(crate) mod checked_json;
+mod clock;
 pub(crate) mod command;
 mod compaction;
 mod confirmed;
@@ -71,6 +72,7 @@ pub(crate) mod without_s3;
 
 use capture::Capture;
 use catalog::Catalog;
+use clock::Clock;
 use copies::Copies;
 use error::Error;
 use kept::KeptCopy;
@@ -108,6 +110,7 @@ struct Inner {
     synced: AtomicBool,
     copies: watch::Sender<Copies>,
     rounds: Mutex<Rounds>,
+    clock: Clock,
     /// The round and vote to append next.
     vote: watch::Sender<Option<(Position, Vote)>>,
     /// Snapshots that other agents have rejected and that are not marked here yet, with the reasons.

@@ -51,6 +51,7 @@ impl Snapshots {
         SnapshotEntry { class, agent, step }: &SnapshotEntry,
         is_live: bool,
     ) -> Option<Task> {
+        self.0.clock.observe(log_time);
         let is_own_class = self.active()?.settings.class == *class;
         if let Step::End { round, saved: true } = step {
             self.announce(SnapshotKey::at(*round));

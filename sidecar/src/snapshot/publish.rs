@@ -14,7 +14,7 @@ use super::error::Error;
 use super::manifest::{AppState, Manifest, SnapshotId};
 use super::settings::Settings;
 use super::volume_state::Priority;
-use crate::util::ambient::{now_ms, spawn_blocking};
+use crate::util::ambient::spawn_blocking;
 
 #[cfg(test)]
 mod tests;
@@ -53,7 +53,7 @@ impl Snapshots {
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
         let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
         let built = async {
-            let time = now_ms();
+            let time = self.0.clock.stamp();
             let events = capture.export.logged_events();
             let state = match &capture.state {
                 CapturedState::Copied(state) => state.clone(),

@@ -38,6 +38,11 @@ impl Snapshots {
         }
     }
 
+    /// The current time as far as retention is concerned. A wrong clock must not end the period early.
+    pub(crate) fn retention_time(&self) -> i64 {
+        self.0.clock.reached()
+    }
+
     /// The positions of the snapshots that retention keeps of one class. Its `trusted` ones are ordered oldest first.
     pub(crate) fn retained(
         &self,
@@ -49,7 +54,7 @@ impl Snapshots {
         // A snapshot on a member's volume is useless once that member has purged the entries after it.
         let start = if settings.has_bucket() { Position(0) } else { self.log_start().unwrap_or_default() };
         trusted.retain(|manifest| manifest.first_read() >= start);
-        let mut selected = retention.select(&trusted, timeline);
+        let mut selected = retention.select(&trusted, timeline, self.retention_time());
         selected.retain(|position| position.next() >= start);
         selected
     }

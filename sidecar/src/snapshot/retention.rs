@@ -1,6 +1,7 @@
 //! Decides which older snapshots, and how much of the log, a retention period needs. No I/O and no clock.
 //!
-//! Ages count from the class's newest snapshot, so all agents with the same catalog make the same choice.
+//! Ages count from the class's newest snapshot, so all agents with the same catalog make the same choice. A snapshot
+//! whose time lies in the future does not count, because one wrong clock would make all the others seem old.
 //!
 //! ```text
 //!   slots      │       │       │       │       │
@@ -21,6 +22,8 @@ use super::timeline::Timeline;
 
 /// The number of time slots in one period. Slots start at the Unix epoch, so a snapshot never changes its slot.
 const SLOTS: i64 = 24;
+/// How far a snapshot's time may lie in the future. It is stamped after its round's entries, and clocks differ a little.
+const MAX_LEAD_MS: i64 = 30_000;
 
 /// The period in which every moment must stay restorable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,17 +36,21 @@ impl Retention {
         Self { period_ms: i64::try_from(period).unwrap_or(i64::MAX) }
     }
 
-    /// The index of the newest snapshot that is at least one period old.
-    fn anchor(self, snapshots: &[&Manifest]) -> Option<usize> {
-        let cutoff = snapshots.last()?.time.saturating_sub(self.period_ms);
-        snapshots.iter().rposition(|manifest| manifest.time <= cutoff)
+    /// The index of the newest snapshot that is at least one period old. One whose time precedes that of an earlier
+    /// snapshot does not qualify, because its clock may have been behind.
+    fn anchor(self, snapshots: &[&Manifest], now: i64) -> Option<usize> {
+        let times = snapshots.iter().map(|manifest| manifest.time).enumerate();
+        let past = times.filter(|(_, time)| *time <= now.saturating_add(MAX_LEAD_MS));
+        let cutoff = past.clone().map(|(_, time)| time).max()?.saturating_sub(self.period_ms);
+        let old_enough = past.take_while(|(_, time)| *time <= cutoff);
+        old_enough.max_by_key(|(_, time)| *time).map(|(index, _)| index)
     }
 
     /// Selects the anchor, or else the oldest, the first of each later slot, and the origins that the positions after the
     /// anchor need. `trusted` are those of the timeline's snapshots that may replace the log, oldest first.
-    pub(crate) fn select(self, trusted: &[&Manifest], timeline: &Timeline<'_>) -> Vec<Position> {
+    pub(crate) fn select(self, trusted: &[&Manifest], timeline: &Timeline<'_>, now: i64) -> Vec<Position> {
         let width = (self.period_ms / SLOTS).max(1);
-        let anchor = self.anchor(trusted);
+        let anchor = self.anchor(trusted, now);
         // Each origin names the one before it, so pruning the snapshots between them loses none.
         let origins = timeline.origins_after(anchor.map(|index| trusted[index].id.position));
         let mut selected: BTreeSet<Position> = origins.iter().map(|origin| origin.position).collect();
@@ -58,11 +65,11 @@ impl Retention {
 
     /// The position from which the log is needed: that of the oldest snapshot, or 0 while a class has none that is old
     /// enough. `trusted` is ordered oldest first.
-    pub(crate) fn bound(self, classes: &[String], trusted: &[&Manifest]) -> Position {
+    pub(crate) fn bound(self, classes: &[String], trusted: &[&Manifest], now: i64) -> Position {
         let of_class = |class: &String| {
             let manifests: Vec<&Manifest> =
                 trusted.iter().copied().filter(|manifest| manifest.id.class == *class).collect();
-            self.anchor(&manifests).map_or(Position(0), |_| manifests[0].needed_from())
+            self.anchor(&manifests, now).map_or(Position(0), |_| manifests[0].needed_from())
         };
         classes.iter().map(of_class).min().unwrap_or_default()
     }
@@ -81,7 +88,42 @@ mod tests {
     }
 
     fn select(retention: Retention, kept: &[Manifest]) -> Vec<Position> {
-        retention.select(&kept.iter().collect::<Vec<_>>(), &Timeline::new(kept, &lineage()))
+        select_at(retention, kept, i64::MAX)
+    }
+
+    fn select_at(retention: Retention, kept: &[Manifest], now: i64) -> Vec<Position> {
+        retention.select(&kept.iter().collect::<Vec<_>>(), &Timeline::new(kept, &lineage()), now)
+    }
+
+    #[test]
+    fn a_wrong_clock_neither_shortens_the_period_nor_stops_pruning() {
+        const INTERVAL: i64 = HOUR / 6;
+        let retention = Retention::from_millis(6 * HOUR.unsigned_abs());
+        let true_time = |manifest: &Manifest| manifest.id.position.0.cast_signed() * INTERVAL;
+        for offset in [8 * HOUR, 2 * HOUR, -8 * HOUR, 100_000 * HOUR] {
+            let mut kept = Vec::new();
+            for position in 1..200_u64 {
+                let now = position.cast_signed() * INTERVAL;
+                let is_wrong = [5, 6, 70].contains(&position);
+                kept.push(taken("a", position, if is_wrong { now + offset } else { now }));
+                let selected = select_at(retention, &kept, now);
+                kept.retain(|manifest| {
+                    manifest.id.position.0 == position || selected.contains(&manifest.id.position)
+                });
+                let period_start = now - 6 * HOUR;
+                assert!(true_time(&kept[0]) <= period_start.max(INTERVAL), "{offset} at {position}");
+                let bound = retention.bound(&["a".into()], &kept.iter().collect::<Vec<_>>(), now);
+                assert!(bound == Position(0) || period_start >= INTERVAL, "{offset} at {position}");
+            }
+            assert!(true_time(&kept[0]) >= 200 * INTERVAL - 7 * HOUR, "{offset}");
+        }
+    }
+
+    #[test]
+    fn the_whole_log_is_needed_while_the_time_is_unknown() {
+        let snapshots = [taken("a", 10, 0), taken("a", 20, HOUR)];
+        let bound = |now| Retention::from_millis(1).bound(&["a".into()], &snapshots.each_ref(), now).0;
+        assert_eq!([i64::MIN, HOUR].map(bound), [0, 10]);
     }
 
     #[test]
@@ -143,7 +185,7 @@ mod tests {
         let snapshots = [taken("a", 10, 0), taken("b", 15, 1), taken("a", 20, HOUR), taken("b", 25, HOUR)];
         let bound = |classes: &[&str]| {
             let classes: Vec<String> = classes.iter().map(|class| (*class).into()).collect();
-            Retention::from_millis(HOUR.unsigned_abs()).bound(&classes, &snapshots.each_ref()).0
+            Retention::from_millis(HOUR.unsigned_abs()).bound(&classes, &snapshots.each_ref(), HOUR).0
         };
         assert_eq!([bound(&["a"]), bound(&["b"]), bound(&["a", "b"]), bound(&["a", "c"])], [10, 0, 0, 0]);
     }

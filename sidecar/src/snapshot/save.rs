@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Snapshots;
 use super::capture::Capture;
+use super::clock::SnapshotAge;
 use super::error::{Error, blocking};
 use super::publish::Published;
 use super::settings::{Postponement, Settings};
@@ -21,7 +22,7 @@ use crate::log::NewEntry;
 use crate::protocol::note::{Content, Note};
 use crate::protocol::rounds::{LEASE, Unconfirmed, Usage};
 use crate::protocol::vote::Vote;
-use crate::util::ambient::{now_ms, random_id};
+use crate::util::ambient::random_id;
 use crate::util::space::Space;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -151,7 +152,7 @@ impl Snapshots {
     async fn take_when_due(&self, position: impl Fn() -> Option<Position>, is_disputed: impl Fn() -> bool) {
         let mut space = self.measure_space().await;
         let mut measured = Instant::now();
-        let started = now_ms();
+        let mut age = SnapshotAge::new();
         let mut backoff = BACKOFF.build();
         loop {
             self.enabled().await;
@@ -160,7 +161,7 @@ impl Snapshots {
                 space = self.measure_space().await;
                 measured = Instant::now();
             }
-            let due = || position().filter(|position| self.is_due(*position, started, space));
+            let mut due = || position().filter(|position| self.is_due(*position, &mut age, space));
             if due().is_none() {
                 continue;
             }
@@ -191,11 +192,12 @@ impl Snapshots {
         blocking(move || Ok(area?.space()?)).await.unwrap_or(Space { free: 0, size: u64::MAX })
     }
 
-    fn is_due(&self, position: Position, started: i64, space: Space) -> bool {
+    fn is_due(&self, position: Position, age: &mut SnapshotAge, space: Space) -> bool {
         let Some(active) = self.active() else { return false };
         let Some(catalog) = self.catalog() else { return false };
         let newest = catalog.trusted_of(&active.settings.class).next_back();
         let stored = newest.map(|newest| newest.id.position);
+        let age = age.of(newest);
         let until_age = Duration::from_millis(self.paced().snapshot_ms.unwrap_or(0));
         let rounds = self.0.rounds.lock();
         if !rounds.may_request(Instant::now()) || self.is_hashing() {
@@ -219,8 +221,6 @@ impl Snapshots {
                 Usage { commands: position.0.saturating_sub(stored.unwrap_or_default().0), ..rounds.unsaved }
             }
         };
-        let age = now_ms().saturating_sub(newest.map_or(started, |newest| newest.time));
-        let age = Duration::from_millis(age.max(0).unsigned_abs());
         // A snapshot that is still on its way from a peer has only just been taken.
         let until_age = if stored < rounds.anchor && rounds.has_saved_within(until_age) {
             Duration::MAX

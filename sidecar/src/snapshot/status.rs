@@ -65,8 +65,8 @@ impl Snapshots {
             && !settings.stores_log
             && self.log_start()? == Position(0)
         {
-            trim_before =
-                trim_before.min(Some(retention.bound(std::slice::from_ref(&settings.class), &trusted)));
+            let class = std::slice::from_ref(&settings.class);
+            trim_before = trim_before.min(Some(retention.bound(class, &trusted, self.retention_time())));
         }
         Some(SnapshotReport {
             position: newest.id.position,

@@ -209,8 +209,11 @@ impl Archiver {
     fn retain_from(&self) -> Option<Position> {
         let settings = self.snapshots.settings()?;
         let retention = settings.retention?;
-        let bound =
-            self.snapshots.catalog().map(|catalog| retention.bound(&settings.classes, &catalog.trusted()));
+        let now = self.snapshots.retention_time();
+        let bound = self
+            .snapshots
+            .catalog()
+            .map(|catalog| retention.bound(&settings.classes, &catalog.trusted(), now));
         Some(bound.unwrap_or_default())
     }
 

@@ -211,7 +211,7 @@ impl Compaction {
         let retention = settings.retention?;
         Some(match archived {
             Some(indexes) => self.log.node.position(indexes.as_ref().map_or(0, |indexes| indexes.end)),
-            None => retention.bound(&settings.classes, &catalog.trusted()),
+            None => retention.bound(&settings.classes, &catalog.trusted(), self.snapshots.retention_time()),
         })
     }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use decree_wire::ancestor::Ancestor;
 use decree_wire::document::skips::Place;
 use decree_wire::position::{EngineName, Incarnation};
+use decree_wire::snapshot::{SnapshotEntry, Step};
 use tempfile::TempDir;
 
 use super::*;
@@ -19,6 +20,7 @@ use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{Lineage, LoggedEvents, archive_part_name};
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::retention::Retention;
+use crate::util::ambient::now_ms;
 
 mod volumes;
 
@@ -211,6 +213,27 @@ async fn a_failed_build_is_a_lost_round_only_after_a_later_snapshot_or_a_trim() 
 }
 
 #[tokio::test]
+async fn history_is_pruned_only_once_the_log_has_reached_the_time_of_the_newer_snapshots() {
+    let agent = Agent::with_snapshots(&[10]).await;
+    let snapshots = &agent.snapshots;
+    let retention = Some(Retention::from_millis(0));
+    snapshots.configure(snapshots.settings().map(|settings| Settings { retention, ..settings }));
+    let entry = SnapshotEntry { class: "a".into(), agent: "other".into(), step: Step::Purged };
+    let first_time = snapshots.catalog().unwrap().snapshots[0].time;
+    let oldest = || snapshots.catalog().unwrap().snapshots[0].id.position;
+
+    // The local clock is eight hours ahead of the log.
+    snapshots.observe(Position(11), first_time - 8 * 3_600_000, &entry, true);
+    for last in [20, 30] {
+        agent.publish(Replica { last, ..Replica::default() }, 0).await.unwrap();
+    }
+    assert_eq!(oldest(), Position(10));
+    snapshots.observe(Position(31), now_ms(), &entry, true);
+    agent.publish(Replica { last: 40, ..Replica::default() }, 0).await.unwrap();
+    assert_eq!(oldest(), Position(30));
+}
+
+#[tokio::test]
 async fn unsent_events_bound_every_trim_and_do_not_hide_the_oldest_snapshot() {
     let agent = Agent::with_snapshots(&[]).await;
     let unsent_from = Some(Position(4));
@@ -223,7 +246,7 @@ async fn unsent_events_bound_every_trim_and_do_not_hide_the_oldest_snapshot() {
     let catalog = snapshots.catalog().unwrap();
     assert!(catalog.snapshots[0].encode().unwrap().starts_with(br#"{"format":2,"#));
     assert_eq!([1, 2].map(|copies| trim_bound(&classes, catalog.snapshots.iter(), copies)), [unsent_from; 2]);
-    assert_eq!(Retention::from_millis(0).bound(&classes, &catalog.trusted()), Position(4));
+    assert_eq!(Retention::from_millis(0).bound(&classes, &catalog.trusted(), i64::MAX), Position(4));
 
     snapshots.set_log_start(Position(1));
     let reported = || (snapshots.newest().unwrap().trim_before, snapshots.oldest_after_backlog());

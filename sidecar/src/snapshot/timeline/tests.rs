@@ -137,7 +137,7 @@ fn retention_keeps_the_origins_of_its_period_but_no_aborted_one() {
     let class = Class::default().first_start(10).snapshot(20).resync(30, true).activate();
     let class = class.resync(40, true).abort().resync(50, true).activate().snapshot(60);
     let trusted: Vec<_> = class.snapshots.iter().filter(|manifest| manifest.id.origin_of.is_none()).collect();
-    let selected = |period| Retention::from_millis(period).select(&trusted, &class.timeline());
+    let selected = |period| Retention::from_millis(period).select(&trusted, &class.timeline(), 60);
     assert_eq!(selected(100_000), [10, 20, 30, 50].map(Position));
     assert_eq!(selected(40), [20, 30, 50, 60].map(Position));
 }
