@@ -23,6 +23,7 @@ use crate::util::background;
 
 mod fts5;
 pub(crate) mod memo;
+mod migrations;
 pub(crate) mod outline;
 pub(crate) mod rows;
 mod schema;
@@ -50,6 +51,14 @@ pub(crate) struct FileState {
     /// The stores that are left out, each as its path and its kind.
     pub(crate) uncompared: Vec<String>,
     pub(crate) outline: Arc<Outline>,
+}
+
+impl FileState {
+    /// The hash that all files would have without the records of [`migrations`].
+    fn without_migrations(&self) -> Option<u128> {
+        let total = u128::from_str_radix(file_state::total(&self.hash), 16).ok()?;
+        Some(total.wrapping_sub(self.outline.migrations_sum))
+    }
 }
 
 /// What a hash leaves out within a directory.
@@ -99,10 +108,11 @@ pub(crate) struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// Whether they differ from `earlier` only by new files, and by new tables, columns and other objects in a schema.
+    /// Whether they differ from `earlier` only by new files, by new tables, columns and other objects in a schema, and by
+    /// the records of [`migrations`].
     pub(crate) fn only_add_to(self, earlier: &FileState, scope: &Scope) -> io::Result<bool> {
         let found = walk(self, scope, Mode::Within(&earlier.outline))?;
-        Ok(file_state::total(&found.hash) == file_state::total(&earlier.hash))
+        Ok(found.without_migrations() == earlier.without_migrations())
     }
 }
 
@@ -320,6 +330,12 @@ impl Walk<'_> {
             self.skip(&format!("{}#{table}", path.display()), "contentless FTS5 table");
         }
         self.outline.add_schema(&path, contents.schema);
+        for records in &contents.migrations {
+            // A table without rows is not a part.
+            let hash = |rows| if rows == 0 { 0 } else { part_hash(&path, Some(&records.table), rows) };
+            let added = hash(records.whole).wrapping_sub(hash(records.rest));
+            self.outline.migrations_sum = self.outline.migrations_sum.wrapping_add(added);
+        }
         let mut sum = Sum::default();
         for (table, hash) in contents.tables {
             sum.add(self.add(&path, Some(table), hash));
@@ -346,12 +362,12 @@ impl Walk<'_> {
             Mode::Known => Vec::new(),
             _ => database.hashes(&schema).map_err(unreadable)?,
         };
-        Ok(Contents { schema, tables })
+        let migrations = migrations::read(&database, &schema).map_err(unreadable)?;
+        Ok(Contents { schema, tables, migrations })
     }
 
     fn add(&mut self, path: &Path, table: Option<String>, content: u128) -> Sum {
-        let name = [path.as_os_str().as_bytes(), table.as_deref().unwrap_or_default().as_bytes()].join(&0);
-        let hash = xxh3_128(&[&name[..], &content.to_le_bytes()].concat());
+        let hash = part_hash(path, table.as_deref(), content);
         let sum = Sum { hash, files: 1, has_tables: table.is_some() };
         self.list(Part::new(path.to_string_lossy().into(), table), hash);
         sum
@@ -368,6 +384,11 @@ impl Walk<'_> {
             self.uncompared.push(format!("{} ({store})", decree_wire::shown::truncate(path)));
         }
     }
+}
+
+fn part_hash(path: &Path, table: Option<&str>, content: u128) -> u128 {
+    let name = [path.as_os_str().as_bytes(), table.unwrap_or_default().as_bytes()].join(&0);
+    xxh3_128(&[&name[..], &content.to_le_bytes()].concat())
 }
 
 fn read_head(folder: &Folder, name: &OsStr) -> io::Result<Vec<u8>> {

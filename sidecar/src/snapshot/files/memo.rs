@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
+use super::migrations::Records;
 use super::outline::MAX_OBJECTS;
 use super::schema::Schema;
 use super::sqlite::{self, TableHashes};
@@ -19,6 +20,7 @@ use crate::snapshot::volume::content::Fingerprints;
 pub(super) struct Contents {
     pub(super) schema: Arc<Schema>,
     pub(super) tables: TableHashes,
+    pub(super) migrations: Vec<Records>,
 }
 
 /// The fingerprints of a database, its log and its journal.

@@ -22,6 +22,8 @@ pub(crate) struct Outline {
     schemas: BTreeMap<PathBuf, Arc<Schema>>,
     objects: usize,
     schema_sum: u32,
+    /// What the records of migration tools add to the hash of all files.
+    pub(super) migrations_sum: u128,
 }
 
 impl Outline {

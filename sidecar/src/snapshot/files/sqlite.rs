@@ -178,7 +178,7 @@ impl Database {
     }
 
     /// Few tables have a large value, and testing each value's length is slow. So the first scan assumes that there is none.
-    fn table_hash(&self, mut table: Table) -> rusqlite::Result<u128> {
+    pub(super) fn table_hash(&self, mut table: Table) -> rusqlite::Result<u128> {
         if let Some(row_id) = table.row_id.take() {
             let limit = self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES as i32)?;
             let sum = self.sum_of_rows(&table);

@@ -354,10 +354,15 @@ fn an_exclusion_takes_no_table_no_log_of_a_kept_store_and_no_similar_directory()
 
 /// Whether `change` only adds to a volume with a database and some files.
 fn only_adds(change: impl Fn(&Volume)) -> bool {
+    only_adds_to("", change)
+}
+
+/// Like [`only_adds`], with further `tables` in the database.
+fn only_adds_to(tables: &str, change: impl Fn(&Volume)) -> bool {
     let volume = Volume::with_files(&[("notes", b"text"), ("empty", b"")]);
     let sql = "INSERT INTO users VALUES (1, 'a', 1), (2, 'b', 1); CREATE TABLE unused (v);
                CREATE INDEX by_name ON users (name);";
-    volume.connect().execute_batch(&format!("{USERS} {sql}")).unwrap();
+    volume.connect().execute_batch(&format!("{USERS} {sql} {tables}")).unwrap();
     let root = volume.0.path();
     let scope = Scope::new(&[], &[], INDEXES_LEVEL);
     let scratch = tempfile::tempdir().unwrap();
@@ -391,6 +396,36 @@ fn a_migration_only_adds_if_it_keeps_every_row_column_and_definition() {
         ("DROP INDEX by_name", false),
     ] {
         assert_eq!(only_adds(|volume| volume.connect().execute_batch(sql).unwrap()), expected, "{sql}");
+    }
+}
+
+#[test]
+fn the_records_of_a_migration_tool_change_the_hash_but_alter_no_data() {
+    let alembic = "CREATE TABLE alembic_version (version_num); INSERT INTO alembic_version VALUES ('one');";
+    let sequelize = "CREATE TABLE SequelizeMeta (name);";
+    let django = "CREATE TABLE django_migrations (id INTEGER PRIMARY KEY AUTOINCREMENT, name);
+                  CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT);
+                  INSERT INTO django_migrations (name) VALUES ('one');";
+    let typeorm = "CREATE TABLE migrations (id INTEGER PRIMARY KEY AUTOINCREMENT, timestamp, name);";
+    let birds = "CREATE TABLE migrations (id INTEGER PRIMARY KEY, name, species);";
+    for (tables, sql, expected) in [
+        (
+            alembic,
+            "CREATE INDEX by_seen ON users (seen); UPDATE alembic_version SET version_num = 'two'",
+            true,
+        ),
+        (alembic, "DELETE FROM users WHERE id = 2; UPDATE alembic_version SET version_num = 'two'", false),
+        (alembic, "DROP INDEX by_name; UPDATE alembic_version SET version_num = 'two'", false),
+        (alembic, "DROP TABLE alembic_version", false),
+        ("", alembic, true),
+        (sequelize, "INSERT INTO SequelizeMeta VALUES ('one')", true),
+        (django, "INSERT INTO django_migrations (name) VALUES ('two')", true),
+        (django, "INSERT INTO orders DEFAULT VALUES; DELETE FROM orders", false),
+        (typeorm, "INSERT INTO migrations (name) VALUES ('one')", true),
+        (birds, "INSERT INTO migrations (name) VALUES ('one')", false),
+    ] {
+        let found = only_adds_to(tables, |volume| volume.connect().execute_batch(sql).unwrap());
+        assert_eq!(found, expected, "{sql}");
     }
 }
 
