@@ -24,6 +24,8 @@ use crate::oauth;
 const MAX_BLOCKING_CALLS: usize = 4;
 /// Interval for draining librdkafka's unbounded log queue, which grows with every failed connection attempt.
 const LOG_DRAIN_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval for draining that queue during a blocking call, so that an outage is noticed in time to try other brokers.
+const BLOCKED_DRAIN_INTERVAL: Duration = Duration::from_millis(250);
 /// Time without a response after which metadata is refreshed, in case the controller is down.
 const METADATA_REFRESH_DELAY: Duration = Duration::from_secs(1);
 
@@ -60,7 +62,7 @@ impl Admin {
     /// times out after about `timeout`.
     pub fn open(connection: &Connection, timeout: Duration) -> Result<Self> {
         let client = client::admin(connection)?
-            .create_with_context(Context::default())
+            .create_with_context(Context::new(connection))
             .map_err(|error| client::creation_error(connection, &error))?;
         let inner = Arc::new(Inner {
             client: Some(client),
@@ -71,6 +73,8 @@ impl Admin {
             blocking: Semaphore::new(MAX_BLOCKING_CALLS),
         });
         oauth::keep_authenticated(connection, &inner, |inner| inner.rdkafka().inner());
+        let brokers = &inner.rdkafka().inner().context().brokers;
+        brokers.add_at_outages(connection, &inner, |inner| inner.rdkafka().inner());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(clean_up_periodically(Arc::downgrade(&inner)));
         }
@@ -250,7 +254,13 @@ impl Admin {
             });
         };
         let admin = self.clone();
-        let response = tokio::task::spawn_blocking(move || call(admin.client())).await;
+        let mut call = tokio::task::spawn_blocking(move || call(admin.client()));
+        let response = loop {
+            match tokio::time::timeout(BLOCKED_DRAIN_INTERVAL, &mut call).await {
+                Ok(response) => break response,
+                Err(_) => self.drain_logs(),
+            }
+        };
         response.unwrap_or(Err(KafkaError::Canceled)).map_err(|error| native_error(&error))
     }
 }

@@ -13,6 +13,7 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use crate::connection::{ClientCertificate, Connection, Mechanism, ProducerSettings, Sasl, Tls};
 use crate::connection_failure::{ConnectionFailure, LastFailure};
 use crate::error::{Error, Result};
+use crate::known_brokers::KnownBrokers;
 
 /// Fetch size, chosen to fit a record of the brokers' default maximum size.
 const FETCH_BYTES: usize = 1024 * 1024;
@@ -40,6 +41,9 @@ fn base(connection: &Connection) -> Result<ClientConfig> {
         .set("allow.auto.create.topics", "false")
         // Do not push client telemetry to the brokers.
         .set("enable.metrics.push", "false")
+        // `KnownBrokers` reads this debug log.
+        .set("debug", "metadata")
+        .set_log_level(RDKafkaLogLevel::Debug)
         .set("security.protocol", connection.protocol());
     if let Some(Tls { ca, client }) = &connection.tls {
         // These are librdkafka's defaults. Set them explicitly so that an upgrade cannot weaken them.
@@ -159,9 +163,8 @@ pub(crate) fn reader(connection: &Connection, group: &str, queue_kbytes: u32) ->
         .set("fetch.message.max.bytes", FETCH_BYTES.to_string())
         .set("queued.max.messages.kbytes", queue_kbytes.to_string())
         .set("topic.metadata.propagation.max.ms", "2000")
-        // librdkafka reports a recreated topic only in this debug log.
-        .set("debug", "topic")
-        .set_log_level(RDKafkaLogLevel::Debug);
+        // librdkafka reports a recreated topic only in the debug log for `topic`.
+        .set("debug", "metadata,topic");
     Ok(config)
 }
 
@@ -174,8 +177,7 @@ pub(crate) fn multi_reader(connection: &Connection, group: &str, queue_kbytes: u
         .set("auto.offset.reset", "latest")
         // Every fetch lists all topics, so poll idle topics less often.
         .set("fetch.wait.max.ms", "1000")
-        .remove("debug")
-        .set_log_level(RDKafkaLogLevel::Warning);
+        .set("debug", "metadata");
     Ok(config)
 }
 
@@ -208,9 +210,14 @@ pub(crate) struct Context {
     /// Whether a broker has responded since all brokers were last down.
     reachable: AtomicBool,
     throttle: Mutex<LogThrottle>,
+    pub(crate) brokers: KnownBrokers,
 }
 
 impl Context {
+    pub(crate) fn new(connection: &Connection) -> Self {
+        Self { brokers: KnownBrokers::of(connection), ..Self::default() }
+    }
+
     /// Returns the last connection error, which explains requests that time out without a cause.
     pub(crate) fn last_failure(&self) -> Option<ConnectionFailure> {
         self.last_failure.lock().get()
@@ -229,6 +236,7 @@ impl Context {
     pub(crate) fn record_error(&self, code: Code, detail: &str) {
         if code == Code::AllBrokersDown {
             self.reachable.store(false, Ordering::Relaxed);
+            self.brokers.report_outage();
         }
         let mut last_failure = self.last_failure.lock();
         match code {
@@ -272,6 +280,8 @@ impl ClientContext for Context {
             // "[thrd:HOST]: HOST: Connect to ADDRESS failed: Connection refused (after 0ms in state CONNECT)"
             let detail = message.split_once("]: ").map_or(message, |(_, detail)| detail);
             self.record_error(Code::BrokerTransportFailure, detail);
+        } else if facility == "METADATA" {
+            self.brokers.observe(message);
         }
         match level {
             RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical => {

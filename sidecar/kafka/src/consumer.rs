@@ -36,12 +36,13 @@ impl Consumer {
     pub(crate) fn open(connection: &Connection, config: &ClientConfig) -> Result<Self> {
         let creation_error = |error| client::creation_error(connection, &error);
         let mut client: BaseConsumer<Context> =
-            config.create_with_context(Context::default()).map_err(creation_error)?;
+            config.create_with_context(Context::new(connection)).map_err(creation_error)?;
         let notify = Arc::new(Notify::new());
         let wake = notify.clone();
         client.set_nonempty_callback(move || wake.notify_one());
         let client = Arc::new(client);
         oauth::keep_authenticated(connection, &client, |consumer| consumer.client());
+        client.context().brokers.add_at_outages(connection, &client, |consumer| consumer.client());
         let queue = EventQueue::of(client.clone())
             .ok_or_else(|| creation_error(KafkaError::ClientCreation("the consumer has no group".into())))?;
         Ok(Self { client: Some((queue, client)), notify, brokers: connection.brokers() })

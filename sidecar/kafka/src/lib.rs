@@ -42,6 +42,8 @@ mod damage;
 #[cfg(feature = "client")]
 mod error;
 #[cfg(feature = "client")]
+mod known_brokers;
+#[cfg(feature = "client")]
 mod multi_reader;
 #[cfg(feature = "client")]
 mod oauth;

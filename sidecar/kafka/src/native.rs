@@ -24,7 +24,7 @@ mod topics;
 
 #[cfg(feature = "client")]
 pub(crate) use self::{
-    cluster::brokers,
+    cluster::{add_brokers, brokers},
     config::{set_topic_config, topic_config},
     error::NativeError,
     events::{Event, EventQueue, message_status, poll_main, watermarks},

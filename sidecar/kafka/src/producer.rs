@@ -260,8 +260,11 @@ impl Drop for Inner {
 }
 
 pub(crate) fn create(connection: &Connection, config: &ClientConfig) -> Result<Arc<Client>, KafkaError> {
-    let producer: Arc<Client> = Arc::new(config.create_with_context(DeliveryContext::default())?);
+    let context = DeliveryContext { context: Context::new(connection), ..DeliveryContext::default() };
+    let producer: Arc<Client> = Arc::new(config.create_with_context(context)?);
     oauth::keep_authenticated(connection, &producer, |producer| producer.client());
+    let brokers = &producer.client().context().context.brokers;
+    brokers.add_at_outages(connection, &producer, |producer| producer.client());
     Ok(producer)
 }
 

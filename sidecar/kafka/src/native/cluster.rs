@@ -1,7 +1,9 @@
-//! The DescribeCluster request.
+//! Lists a cluster's brokers, and adds bootstrap servers.
 
+use std::ffi::CString;
 use std::time::Duration;
 
+use rdkafka::ClientContext;
 use rdkafka::bindings as c;
 use rdkafka::client::Client;
 
@@ -29,4 +31,11 @@ pub(crate) async fn brokers(client: &Client<Context>, timeout: Duration) -> Resu
         }
     }
     Ok(ids)
+}
+
+/// Adds comma-separated addresses to the client's bootstrap servers, for the rest of its life.
+pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, addresses: &str) {
+    let Ok(addresses) = CString::new(addresses) else { return };
+    // SAFETY: the client and the string outlive the call, which copies the string.
+    unsafe { c::rd_kafka_brokers_add(client.native_ptr(), addresses.as_ptr()) };
 }

@@ -18,6 +18,7 @@ mod quota_failures;
 mod quotas;
 mod range;
 mod read;
+mod reconnect;
 mod security;
 mod topics;
 mod transactions;
