@@ -87,6 +87,18 @@ const CAPABILITIES: &[Capability] = &[
         }],
     },
     Capability {
+        name: "loop devices",
+        keywords: &["loop devices"],
+        checks: &[
+            ROOT,
+            NAMESPACES,
+            Check {
+                script: "PATH=$PATH:/usr/sbin:/sbin; losetup --find && command -v mkfs.ext4",
+                problem: "there is no free loop device, or mkfs.ext4 is missing",
+            },
+        ],
+    },
+    Capability {
         name: "Redis",
         keywords: &["Redis"],
         checks: &[Check {

@@ -10,6 +10,7 @@ mod history;
 mod init_container;
 mod keys;
 mod late_hashes;
+mod power_loss;
 mod relocation;
 mod retention;
 mod store_app;
