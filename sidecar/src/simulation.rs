@@ -166,7 +166,8 @@ impl Sidecar {
             expected: watch::channel(Some(config.incarnation)).1,
             skips: skips.subscribe(),
         };
-        let (mut journal, recovered) = Journal::open_directory(directory, "boot", pod, None)?;
+        let listening = application.at_startup();
+        let (mut journal, recovered) = Journal::open_directory(directory, "boot", pod, listening.as_ref())?;
         journal.crash_point = Some(journal_crashes);
         let endpoints = Arc::new(application::Endpoints(application.clone()));
         let calls = Calls::new(log.clone(), pod.clone(), class.clone());

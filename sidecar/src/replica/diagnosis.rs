@@ -464,6 +464,10 @@ pub(super) const PARTLY_RESTORED: &str = "restoring a snapshot was interrupted";
 pub(super) const SURVIVED: &str = "the boot id changed, or the sidecar's disk was restored, while it kept running, so it may hold \
     commands that the sidecar has no record of";
 
+/// Why an application must be rebuilt after its journal was found damaged.
+pub(super) const JOURNAL_DAMAGED: &str =
+    "the sidecar's journal was damaged, so it may hold commands that the sidecar has no record of";
+
 /// The snapshot at `position` is being restored. `None` means that it is still being located.
 pub(super) fn restoring(position: Option<Position>) -> Trouble {
     let message = match position {

@@ -9,6 +9,12 @@
 //! client can retry with one, and must get 409 if the content differs.
 //!
 //! An intent without a result means that the sidecar stopped during a delivery, which is then in doubt.
+//!
+//! Every read verifies a checksum. Damage stops the replica, and the next sidecar process discards the whole journal and
+//! rebuilds the application. Findings such as a dispute or a missing write are lost with it. That is safe, because they
+//! describe an application instance that never serves again.
+
+use std::sync::Arc;
 
 use decree_wire::command::Fingerprint;
 use decree_wire::position::Position;
@@ -28,6 +34,7 @@ use crate::protocol::subscriptions::ledger::Ledger;
 use crate::util::file_lock::FileLock;
 
 pub(crate) mod crash;
+mod damage;
 mod early;
 mod error;
 mod format;
@@ -68,7 +75,9 @@ const DOUBTS: &str = "doubts";
 /// Written only once the log is at protocol level 21, at which older sidecars halt.
 const PACING: &str = "pacing";
 const REBOOTED: &str = "rebooted";
-/// The instance that was already listening when a journal from another boot was discarded.
+/// The journal that was discarded was damaged.
+const DAMAGED: &str = "damaged";
+/// The instance that was already listening when a journal was discarded.
 const SURVIVOR: &str = "survivor";
 /// Written only once the log is at protocol level 3, at which older sidecars halt.
 const TOTALS: &str = "totals";
@@ -96,7 +105,7 @@ pub(crate) struct Journal {
     /// Set only in the simulation.
     pub(crate) crash_point: Option<CrashPoint>,
     /// Exclusive lock on the state directory.
-    _lock: FileLock,
+    _lock: Arc<FileLock>,
 }
 
 /// The part of the journal that belongs to the checks.
@@ -147,6 +156,12 @@ impl FindingStore for Journal {
 }
 
 impl Journal {
+    /// Fails if any read has found damage.
+    pub(super) fn check_damage(&self) -> Result<(), Error> {
+        self.store.rows.read().damage.check()?;
+        self.window.segments.read().damage.check()
+    }
+
     /// Writes the intent for a delivery that is about to start.
     pub(super) fn begin_delivery(&self, intent: &DeliveryIntent) -> Result<(), Error> {
         self.intents.write(intent)

@@ -61,6 +61,7 @@ impl Monitor {
         state.history.write().missing = saved.clone();
         let mut search = None;
         loop {
+            state.journal.check_damage()?;
             Box::pin(self.check_skip(&*log, &mut search)).await;
             let started = Instant::now();
             let had_handler = self.has_working_handler();

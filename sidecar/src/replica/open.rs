@@ -75,7 +75,9 @@ impl Replica {
             recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
         }
         let (state, writers) = ReplicaState::new(journal, detector, config.skips.clone());
-        writers.dispatcher.lock().recorded = recorded_state(&recovered, config.restart);
+        let has_volume = wiring.snapshots.as_ref().is_some_and(|access| access.volume.is_some());
+        let keeps_files = has_volume || config.restart == Restart::Pod;
+        writers.dispatcher.lock().recorded = recorded_state(&recovered, keeps_files);
         let mut features = wiring.observers;
         features.extend(wiring.hook.map(|access| handlers::attach(&state, access)));
         let context = Context {
@@ -145,19 +147,27 @@ impl Replica {
     }
 }
 
-/// What the journal says about the application's state.
-fn recorded_state(recovered: &Recovered, restart: Restart) -> RecordedState {
-    let Recovered { checkpoint, intent, rebooted, survivor, restoring, .. } = recovered;
-    let partly_restored = restoring.as_ref().map(|_| diagnosis::PARTLY_RESTORED);
+/// What the journal says about the application's state. `keeps_files` tells that part of it outlives the application's
+/// process.
+fn recorded_state(recovered: &Recovered, keeps_files: bool) -> RecordedState {
+    let Recovered { checkpoint, intent, rebooted, damaged, survivor, restoring, .. } = recovered;
+    let haunted = *rebooted && keeps_files;
+    let lost = if restoring.is_some() {
+        Some(diagnosis::PARTLY_RESTORED)
+    } else if *damaged && (haunted || survivor.is_some()) {
+        Some(diagnosis::JOURNAL_DAMAGED)
+    } else {
+        survivor.as_ref().map(|_| diagnosis::SURVIVED)
+    };
     RecordedState {
-        lost: partly_restored.or(survivor.as_ref().map(|_| diagnosis::SURVIVED)).map(String::from),
+        lost: lost.map(String::from),
         life: restoring
             .as_ref()
             .or(survivor.as_ref())
             .or_else(|| checkpoint.as_ref()?.instance.as_ref())
             .cloned(),
         begun: intent.as_ref().map(DeliveryIntent::pending),
-        haunted: *rebooted && restart == Restart::Pod,
+        haunted,
     }
 }
 

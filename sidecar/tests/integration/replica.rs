@@ -3,6 +3,7 @@
 mod batches;
 mod boot_id;
 mod counter;
+mod damage;
 mod kills;
 mod outcomes;
 mod rebuild;

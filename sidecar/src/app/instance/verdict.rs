@@ -76,9 +76,8 @@ pub enum Verdict {
 #[must_use]
 pub fn verdict(recorded: &RecordedState, observation: &Observation) -> Verdict {
     if recorded.haunted {
-        return Verdict::New(
-            "the machine rebooted, and data that the application wrote earlier may remain".into(),
-        );
+        let rebooted = "the machine rebooted, and data that the application wrote earlier may remain";
+        return Verdict::New(recorded.lost.as_deref().unwrap_or(rebooted).into());
     }
     if let Some(pending) = &recorded.begun {
         let why = format!(

@@ -1,5 +1,5 @@
-//! The journal's format version, and the migrations from version 1, which was a fjall database, and version 2, which
-//! had narrower slots in the window.
+//! The journal's format version, and the migrations from earlier ones. Version 1 was a fjall database. The window's slots
+//! had no response fingerprint before version 3, and no checksum before version 4.
 //!
 //! The version is in the file in which fjall keeps its own. An older sidecar therefore refuses this journal. It would
 //! otherwise take it for an empty one, and deliver every command again.
@@ -16,56 +16,70 @@ use super::store::{Batch, Store};
 use super::window::{self, Window, WindowRow};
 
 const VERSION_FILE: &str = "version";
-const FORMAT: &[u8] = b"decree journal 3\n";
-const NARROW_SLOTS_FORMAT: &[u8] = b"decree journal 2\n";
-/// The converted window. It replaces the old one once the new version is written.
-const MIGRATED_WINDOW: &str = "window.new";
+const VERSION_PREFIX: &str = "decree journal ";
+const VERSION: u32 = 4;
+/// The window as converted to versions 3 and 4. Each replaces the old one once its version is written.
+const WINDOW_3: &str = "window.new";
+const WINDOW_4: &str = "window.4";
 /// How fjall's version file starts.
 const FJALL_FORMAT: &[u8] = b"FJL";
 
 /// Creates an empty journal in `folder`.
 pub(super) fn create(folder: &Path) -> Result<Store, Error> {
     Window::create(folder)?;
-    write_version(folder)?;
+    write_version(folder, VERSION)?;
     Store::create(folder)
 }
 
 /// Brings the journal in `folder` to the current format. An interrupted migration starts over.
 pub(super) fn migrate(folder: &Path) -> Result<(), Error> {
-    let version = fs::read(folder.join(VERSION_FILE)).map_err(Error::during("open"))?;
-    if version.starts_with(FJALL_FORMAT) {
-        tracing::info!("migrating the journal from format 1");
-        copy_from_fjall(folder)?;
-        write_version(folder)?;
-    } else if version == NARROW_SLOTS_FORMAT {
-        tracing::info!("migrating the journal from format 2");
-        widen_window(folder).map_err(Error::during("open"))?;
-        write_version(folder)?;
-    } else if version != FORMAT {
+    let version = read_version(folder)?;
+    if version > VERSION {
         return Err(Error::during("open")(
             "it has an unknown format; use a newer sidecar, or replace the pod",
         ));
     }
-    adopt_migrated_window(folder).and_then(|()| delete_fjall_files(folder)).map_err(Error::during("open"))
+    if version < VERSION {
+        tracing::info!("migrating the journal from format {version}");
+    }
+    if version == 1 {
+        copy_from_fjall(folder)?;
+        write_version(folder, VERSION)?;
+    }
+    if version == 2 {
+        convert_window(folder, WINDOW_3, |_, segment| window::widen_slots(segment))
+            .map_err(Error::during("open"))?;
+        write_version(folder, 3)?;
+    }
+    if matches!(version, 2 | 3) {
+        adopt_window(folder, WINDOW_3).map_err(Error::during("open"))?;
+        convert_window(folder, WINDOW_4, window::add_checksums).map_err(Error::during("open"))?;
+        write_version(folder, VERSION)?;
+    }
+    adopt_window(folder, WINDOW_4).and_then(|()| delete_fjall_files(folder)).map_err(Error::during("open"))
 }
 
-fn widen_window(folder: &Path) -> std::io::Result<()> {
-    let migrated = folder.join(MIGRATED_WINDOW);
-    delete_if_present(&migrated)?;
-    fs::create_dir(&migrated)?;
+/// Writes a copy of the window to the directory `name`. `convert` gets each segment's first position and content.
+fn convert_window(folder: &Path, name: &str, convert: impl Fn(u64, &[u8]) -> Vec<u8>) -> std::io::Result<()> {
+    let converted = folder.join(name);
+    delete_if_present(&converted)?;
+    fs::create_dir(&converted)?;
     for entry in fs::read_dir(folder.join(window::NAME))? {
         let entry = entry?;
-        fs::write(migrated.join(entry.file_name()), window::widen_slots(&fs::read(entry.path())?))?;
+        if let Ok(first) = entry.file_name().to_string_lossy().parse() {
+            fs::write(converted.join(entry.file_name()), convert(first, &fs::read(entry.path())?))?;
+        }
     }
     Ok(())
 }
 
-fn adopt_migrated_window(folder: &Path) -> std::io::Result<()> {
-    let migrated = folder.join(MIGRATED_WINDOW);
+/// Replaces the window with the directory `name`, if that exists.
+fn adopt_window(folder: &Path, name: &str) -> std::io::Result<()> {
+    let converted = folder.join(name);
     let current = folder.join(window::NAME);
-    if migrated.try_exists()? {
+    if converted.try_exists()? {
         delete_if_present(&current)?;
-        fs::rename(migrated, current)?;
+        fs::rename(converted, current)?;
     }
     Ok(())
 }
@@ -74,10 +88,21 @@ fn delete_if_present(directory: &Path) -> std::io::Result<()> {
     if directory.try_exists()? { fs::remove_dir_all(directory) } else { Ok(()) }
 }
 
-fn write_version(folder: &Path) -> Result<(), Error> {
+fn read_version(folder: &Path) -> Result<u32, Error> {
+    let content = fs::read(folder.join(VERSION_FILE)).map_err(Error::reading("open"))?;
+    if content.starts_with(FJALL_FORMAT) {
+        return Ok(1);
+    }
+    let number =
+        || str::from_utf8(&content).ok()?.strip_prefix(VERSION_PREFIX)?.strip_suffix('\n')?.parse().ok();
+    number().filter(|version: &u32| *version > 1).ok_or_else(|| Error::damaged("the version file is corrupt"))
+}
+
+fn write_version(folder: &Path, version: u32) -> Result<(), Error> {
     let temporary = folder.join("version.new");
-    let path = folder.join(VERSION_FILE);
-    fs::write(&temporary, FORMAT).and_then(|()| fs::rename(&temporary, path)).map_err(Error::during("open"))
+    fs::write(&temporary, format!("{VERSION_PREFIX}{version}\n"))
+        .and_then(|()| fs::rename(&temporary, folder.join(VERSION_FILE)))
+        .map_err(Error::during("open"))
 }
 
 fn copy_from_fjall(folder: &Path) -> Result<(), Error> {

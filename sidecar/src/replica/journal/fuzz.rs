@@ -33,10 +33,10 @@ pub fn intent_slot(file: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u
     let path = folder.path().join(intent::NAME);
     let open = |content: &[u8]| {
         fs::write(&path, content).expect("write the intent file");
-        IntentFile::open(folder.path()).expect("open the intent file")
+        IntentFile::open(folder.path()).ok()
     };
-    let intent = open(file).1?.1?;
-    open(&[]).0.write(&intent).expect("encode the intent");
+    let intent = open(file)?.1?.1?;
+    open(&[]).expect("open an empty file").0.write(&intent).expect("encode the intent");
     Some((intent, fs::read(&path).expect("read the intent file")))
 }
 

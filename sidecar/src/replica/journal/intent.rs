@@ -2,7 +2,8 @@
 //!
 //! Each delivery has a sequence number, and the journal records the highest finished one. A delivery therefore
 //! finishes in the commit that records its result, with no write to this file. Writes alternate between two
-//! checksummed slots. A torn write is ignored, since its delivery never started.
+//! checksummed slots. A wrong checksum counts as damage, because that slot may have held an open intent. A write can be
+//! torn only if it exceeds a page, which takes about a thousand listeners.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -52,7 +53,11 @@ impl IntentFile {
         let missing = (2 * SLOT_BYTES).saturating_sub(length);
         file.write_all_at(&vec![0; missing], length as u64).map_err(io)?;
         let mut slots = vec![0; 2 * SLOT_BYTES];
-        file.read_exact_at(&mut slots, 0).map_err(io)?;
+        file.read_exact_at(&mut slots, 0).map_err(Error::reading("open"))?;
+        let is_written = |slot: &[u8]| slot[..HEADER_BYTES] != [0; HEADER_BYTES];
+        if slots.chunks(SLOT_BYTES).any(|slot| is_written(slot) && decode(slot).is_none()) {
+            return Err(Error::damaged("a delivery intent is corrupt"));
+        }
         let last = slots.chunks(SLOT_BYTES).filter_map(decode).max_by_key(|(number, _)| *number);
         let number = last.as_ref().map_or(0, |(number, _)| *number);
         let written = Mutex::new(Written { number, buffer: Vec::new() });
@@ -103,7 +108,7 @@ impl IntentFile {
     }
 }
 
-/// Returns `None` for an empty or torn slot.
+/// Returns `None` for an empty or damaged slot.
 fn decode(slot: &[u8]) -> Option<Slot> {
     let (sum, rest) = slot.split_first_chunk::<8>()?;
     let (length, _) = rest.split_first_chunk::<4>()?;
@@ -155,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_intent_is_recovered_and_a_torn_one_is_ignored() {
+    fn the_last_intent_is_recovered_and_a_corrupt_one_is_damage() {
         let folder = tempfile::tempdir().unwrap();
         let open = || IntentFile::open(folder.path()).unwrap();
         let (intents, last) = open();
@@ -172,8 +177,7 @@ mod tests {
         file.read_exact_at(&mut whole, 0).unwrap();
         for (at, byte) in (0..).zip(&whole) {
             file.write_all_at(&[!byte], at).unwrap();
-            let (reopened, last) = open();
-            assert_eq!((reopened.number(), last), (5, Some((5, Some(intent(5))))), "byte {at}");
+            assert!(IntentFile::open(folder.path()).unwrap_err().is_damage(), "byte {at}");
             file.write_all_at(&[*byte], at).unwrap();
         }
         assert_eq!(open().1, Some((6, Some(intent(6)))));

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use serde::de::DeserializeOwned;
 
@@ -11,8 +13,8 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DISPUTE, DOUBTS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH,
-    PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DISPUTE, DOUBTS, ENDED, Error, Journal, LEGACY_INTENT,
+    MISMATCH, PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS,
     SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
@@ -27,6 +29,9 @@ use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
 use crate::util::file_lock::FileLock;
+
+/// The name of a damaged journal until its successor exists. It then counts as that of another boot.
+const DAMAGED_JOURNAL: &str = "journal-damaged";
 
 /// The state recovered from the previous sidecar process.
 #[derive(Debug)]
@@ -44,8 +49,10 @@ pub(crate) struct Recovered {
     pub(crate) dispute: Option<Dispute>,
     pub(crate) doubts: Doubts,
     pub(crate) pacing: Pacing,
-    /// A journal from another boot was discarded when this one was created.
+    /// A journal was discarded when this one was created.
     pub(crate) rebooted: bool,
+    /// That journal was damaged. Otherwise it was from another boot.
+    pub(crate) damaged: bool,
     /// The instance that may hold the commands of that journal.
     pub(crate) survivor: Option<InstanceId>,
     pub(crate) totals: AppliedTotals,
@@ -63,46 +70,36 @@ impl Journal {
         Self::open_directory(folder, boot, pod, None)
     }
 
-    /// Opens this pod's journal for this boot and deletes all others. `listening` is the instance that was running
-    /// before this sidecar.
+    /// Opens this pod's journal for this boot and deletes all others. A damaged one is replaced by an empty one.
+    /// `listening` is the instance that was running before this sidecar.
     pub(crate) fn open_directory(
         folder: &Path,
         boot: &str,
         pod: &str,
         listening: Option<&InstanceId>,
     ) -> Result<(Self, Recovered), Error> {
-        let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
-        fs::create_dir_all(folder).map_err(io)?;
-        let lock = owner::claim(folder, pod).map_err(io)?;
-        let file_name = format!("{JOURNAL_PREFIX}{boot}");
-        let new = format!("{JOURNAL_PREFIX}{boot}.new");
-        let path = folder.join(file_name);
-        let new = folder.join(new);
-        if new.exists() {
-            fs::remove_dir_all(&new).map_err(io)?;
-        }
-        let others = stale_journals(folder, &path).map_err(io)?;
-        if !path.exists() {
-            // Create under a temporary name and rename, so that a half-created journal is never opened. Record
-            // the reboot before deleting the journals that show it.
-            let store = format::create(&new)?;
-            if !others.is_empty() {
-                let mut batch = Batch::default();
-                put(&mut batch, REBOOTED, &true)?;
-                listening.map_or(Ok(()), |instance| put(&mut batch, SURVIVOR, instance))?;
-                store.commit(batch)?;
+        fs::create_dir_all(folder).map_err(Error::during("open"))?;
+        let lock = Arc::new(owner::claim(folder, pod).map_err(Error::during("open"))?);
+        let name = format!("{JOURNAL_PREFIX}{boot}");
+        let path = folder.join(&name);
+        let open = || {
+            create_if_missing(folder, &name, listening)?;
+            owner::label(&path, pod);
+            format::migrate(&path)?;
+            Self::recover(&path, Arc::clone(&lock))
+        };
+        match open() {
+            Err(error) if error.is_damage() => {
+                tracing::error!(%error, "the journal is damaged; discarding it and rebuilding the application");
+                // Deleting it first would make the application look empty after a crash.
+                fs::rename(&path, folder.join(DAMAGED_JOURNAL)).map_err(Error::during("open"))?;
+                open()
             }
-            fs::rename(new, &path).map_err(io)?;
-            owner::sync(folder).map_err(io)?;
+            opened => opened,
         }
-        for other in others {
-            fs::remove_dir_all(other).map_err(io)?;
-        }
-        format::migrate(&path)?;
-        Self::recover(&path, lock)
     }
 
-    fn recover(folder: &Path, lock: FileLock) -> Result<(Self, Recovered), Error> {
+    fn recover(folder: &Path, lock: Arc<FileLock>) -> Result<(Self, Recovered), Error> {
         let (intents, last_intent) = IntentFile::open(folder)?;
         let mut journal = Self {
             store: Store::open(folder)?,
@@ -122,13 +119,16 @@ impl Journal {
             .max(journal.row(ENDED)?.unwrap_or(0));
         journal.intents.continue_after(ended);
         let open_intent = last_intent.filter(|(number, _)| *number > ended).map(|(_, intent)| intent);
-        if let Some(Checkpoint { floor, last: Some(last), .. }) = &checkpoint {
-            let identities = journal.identities.get_mut();
-            journal.window.segments.get_mut().scan(*floor..=last.position, |row| {
+        let indexed =
+            checkpoint.as_ref().and_then(|checkpoint| Some(checkpoint.floor..=checkpoint.position()?));
+        let identities = journal.identities.get_mut();
+        // Also verifies the rows outside the window, so that damage which stopped the previous process is found again.
+        journal.window.segments.get_mut().scan(Position(0)..=Position(u64::MAX), |row| {
+            if indexed.as_ref().is_some_and(|indexed| indexed.contains(&row.position)) {
                 identities.insert(&row.key, row.position);
-                Ok::<_, Error>(())
-            })?;
-        }
+            }
+            Ok::<_, Error>(())
+        })?;
         let recovered = Recovered {
             checkpoint,
             settings: journal.row(SETTINGS)?,
@@ -142,6 +142,7 @@ impl Journal {
             doubts: journal.row(DOUBTS)?.map(|StoredDoubts::V1(doubts)| doubts).unwrap_or_default(),
             pacing: journal.row(PACING)?.unwrap_or_default(),
             rebooted: journal.row(REBOOTED)?.unwrap_or_default(),
+            damaged: journal.row(DAMAGED)?.unwrap_or_default(),
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),
             schedules: journal.row(SCHEDULES)?.unwrap_or_default(),
@@ -169,6 +170,32 @@ impl Journal {
         let Some(bytes) = self.store.get(key)? else { return Ok(None) };
         serde_json::from_slice(&bytes).map(Some).map_err(|_| Error::corrupt(key))
     }
+}
+
+/// Creates the journal called `name` unless it exists, and deletes all others.
+fn create_if_missing(folder: &Path, name: &str, listening: Option<&InstanceId>) -> Result<(), Error> {
+    let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
+    let path = folder.join(name);
+    let new = folder.join(format!("{name}.new"));
+    if new.exists() {
+        fs::remove_dir_all(&new).map_err(io)?;
+    }
+    let others = stale_journals(folder, &path).map_err(io)?;
+    if !path.exists() {
+        // Create under a temporary name and rename, so that a half-created journal is never opened. Record
+        // the reboot before deleting the journals that show it.
+        let store = format::create(&new)?;
+        if !others.is_empty() {
+            let mut batch = Batch::default();
+            put(&mut batch, REBOOTED, &true)?;
+            put(&mut batch, DAMAGED, &others.contains(&folder.join(DAMAGED_JOURNAL)))?;
+            listening.map_or(Ok(()), |instance| put(&mut batch, SURVIVOR, instance))?;
+            store.commit(batch)?;
+        }
+        fs::rename(new, &path).map_err(io)?;
+        owner::sync(folder).map_err(io)?;
+    }
+    others.iter().try_for_each(fs::remove_dir_all).map_err(io)
 }
 
 /// Lists the journals of other boots.

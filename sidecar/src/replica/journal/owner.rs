@@ -20,8 +20,9 @@ pub(super) fn claim(folder: &Path, pod: &str) -> Result<FileLock> {
         Error::new(error.kind(), format!("cannot lock the state directory ({error}); {why}"))
     })?;
     let owner_file = folder.join(NAME);
-    match fs::read_to_string(&owner_file) {
-        Ok(owner) if owner == pod => return Ok(lock),
+    match fs::read(&owner_file) {
+        Ok(owner) if owner == pod.as_bytes() => return Ok(lock),
+        Ok(_) if has_journal_of(folder, pod)? => tracing::warn!("repairing the name of the journal's owner"),
         Ok(_) => clear(folder, None)?,
         // Earlier builds wrote no owner file, and their volumes did not outlive the pod.
         Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -37,6 +38,26 @@ pub(super) fn claim(folder: &Path, pod: &str) -> Result<FileLock> {
     fs::rename(temporary, owner_file)?;
     sync(folder)?;
     Ok(lock)
+}
+
+/// Writes a second copy of the owner's name into a journal. If the first were damaged, the journal would otherwise be
+/// deleted as another pod's, and the running application would receive every command again.
+pub(super) fn label(journal: &Path, pod: &str) {
+    if !is_labeled(journal, pod)
+        && let Err(error) = fs::write(journal.join(NAME), pod)
+    {
+        tracing::warn!(%error, "cannot write the owner's name into the journal");
+    }
+}
+
+fn is_labeled(journal: &Path, pod: &str) -> bool {
+    fs::read(journal.join(NAME)).is_ok_and(|owner| owner == pod.as_bytes())
+}
+
+fn has_journal_of(folder: &Path, pod: &str) -> Result<bool> {
+    Ok(fs::read_dir(folder)?.flatten().any(|entry| {
+        entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX) && is_labeled(&entry.path(), pod)
+    }))
 }
 
 /// Makes the journals look like those of an earlier boot, so that the application is rebuilt even if it kept running.

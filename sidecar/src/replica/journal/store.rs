@@ -21,6 +21,7 @@ use decree_wire::position::Position;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::damage::DamageFlag;
 use super::error::Error;
 
 /// The file name within the journal's directory.
@@ -104,6 +105,21 @@ pub(super) struct Location {
     offset: u64,
     pub(super) length: u32,
     pub(super) first_byte: u8,
+    /// A frame's own checksum is verified only when the file is opened.
+    checksum: u32,
+}
+
+impl Location {
+    fn verify(self, value: &[u8]) -> io::Result<()> {
+        if checksum(value) == self.checksum {
+            return Ok(());
+        }
+        Err(io::Error::new(io::ErrorKind::InvalidData, format!("the row at byte {} is corrupt", self.offset)))
+    }
+}
+
+fn checksum(value: &[u8]) -> u32 {
+    xxh3_64(value) as u32
 }
 
 /// The rows at one moment. Later commits and compactions do not change a clone.
@@ -114,11 +130,18 @@ pub(super) struct Rows {
     /// The end of the last frame.
     end: u64,
     live_bytes: u64,
+    pub(super) damage: DamageFlag,
 }
 
 impl Rows {
     fn empty(file: File) -> Self {
-        Self { file: Arc::new(file), index: BTreeMap::new(), end: 0, live_bytes: 0 }
+        Self {
+            file: Arc::new(file),
+            index: BTreeMap::new(),
+            end: 0,
+            live_bytes: 0,
+            damage: DamageFlag::default(),
+        }
     }
 
     /// Reads the file, and removes an incomplete last frame. Any other damage is an error, because an older checkpoint
@@ -165,7 +188,9 @@ impl Rows {
 
     pub(super) fn read(&self, location: Location) -> Result<Bytes, Error> {
         let mut value = vec![0; location.length as usize];
-        self.file.read_exact_at(&mut value, location.offset).map_err(Error::during("read"))?;
+        let read =
+            self.file.read_exact_at(&mut value, location.offset).and_then(|()| location.verify(&value));
+        read.map_err(Error::reading("read")).inspect_err(|error| self.damage.observe(error))?;
         Ok(value.into())
     }
 
@@ -199,7 +224,12 @@ impl Rows {
             let length = changes.try_get_u32()?;
             let offset = end - changes.len() as u64;
             let value = changes.split_off(..length as usize).ok_or_else(|| self.corrupt_frame())?;
-            let new = value.first().map(|&first_byte| Location { offset, length, first_byte });
+            let new = value.first().map(|&first_byte| Location {
+                offset,
+                length,
+                first_byte,
+                checksum: checksum(value),
+            });
             let old = match new {
                 Some(location) => self.index.insert(key, location),
                 None => self.index.remove(&key),
@@ -217,7 +247,7 @@ impl Rows {
     /// Writes the live rows to a new file.
     fn copy_to(&self, path: &Path) -> io::Result<Self> {
         let file = File::options().create(true).truncate(true).read(true).write(true).open(path)?;
-        let mut copy = Self::empty(file);
+        let mut copy = Self { damage: self.damage.clone(), ..Self::empty(file) };
         let mut batch = Batch::default();
         let mut value = Vec::new();
         // Results lie in the file in about the order of their keys, so most reads hit the buffer.
@@ -227,6 +257,7 @@ impl Rows {
             value.resize(location.length as usize, 0);
             reader.seek_relative(location.offset.cast_signed() - offset.cast_signed())?;
             reader.read_exact(&mut value)?;
+            location.verify(&value)?;
             offset = location.offset + u64::from(location.length);
             batch.insert(*key, &value);
             batch.take_if_full().map_or(Ok(()), |full| copy.append(full))?;
@@ -254,7 +285,7 @@ impl Store {
 
     pub(super) fn open(folder: &Path) -> Result<Self, Error> {
         let path = folder.join(NAME);
-        let rows = Rows::load(&path).map_err(Error::during("open"))?;
+        let rows = Rows::load(&path).map_err(Error::reading("open"))?;
         Ok(Self { path, rows: RwLock::new(rows), writer: Mutex::default() })
     }
 
@@ -318,8 +349,21 @@ mod tests {
             let mut flipped = intact.clone();
             flipped[at] ^= 1;
             fs::write(&store.path, flipped).unwrap();
-            assert!(Store::open(folder.path()).unwrap_err().detail.contains("corrupt"), "byte {at}");
+            assert!(Store::open(folder.path()).unwrap_err().is_damage(), "byte {at}");
         }
+    }
+
+    #[test]
+    fn a_value_that_is_damaged_while_the_file_is_open_is_neither_returned_nor_compacted() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::create(folder.path()).unwrap();
+        commit(&store, 1, b"first");
+        let rows = store.rows.read().clone();
+        rows.file.write_all_at(b"g", rows.index[&Key::from("last")].offset).unwrap();
+        assert!(store.compact().is_err());
+        assert!(rows.get("last").unwrap_err().is_damage());
+        assert!(store.rows.read().damage.check().is_err());
+        assert!(Store::open(folder.path()).unwrap_err().is_damage());
     }
 
     #[test]

@@ -247,6 +247,78 @@ fn a_journal_from_another_boot_is_discarded() {
     assert!(recovered.checkpoint.is_none());
 }
 
+/// A journal with one command and one open intent. Returns its directory and the instance that has received both.
+fn used_journal() -> (tempfile::TempDir, crate::app::instance::InstanceId) {
+    let folder = tempfile::tempdir().unwrap();
+    let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+    record_void(&journal, &mut new_checkpoint(), 0, BOUNDS);
+    journal.begin_delivery(&intent(1, 1)).unwrap();
+    (folder, intent(1, 1).instance)
+}
+
+fn flip(path: &std::path::Path, at: usize) {
+    let mut content = std::fs::read(path).unwrap();
+    content[at] ^= 0x80;
+    std::fs::write(path, content).unwrap();
+}
+
+#[test]
+fn a_journal_with_a_damaged_or_missing_file_is_replaced_by_one_that_distrusts_the_application() {
+    for (file, flipped) in [
+        ("rows", Some(40)),
+        ("rows", None),
+        ("window/0", Some(40)),
+        ("begun", Some(16 << 10)),
+        ("version", Some(3)),
+    ] {
+        let (folder, instance) = used_journal();
+        let path = folder.path().join("journal-boot").join(file);
+        match flipped {
+            Some(at) => flip(&path, at),
+            None => std::fs::remove_file(path).unwrap(),
+        }
+        // The second sidecar finds an intact journal, which must remember the instance.
+        for listening in [Some(&instance), None] {
+            let (_, recovered) = Journal::open_directory(folder.path(), "boot", "pod", listening).unwrap();
+            assert!(recovered.damaged && recovered.checkpoint.is_none(), "{file}");
+            assert_eq!(recovered.survivor.as_ref(), Some(&instance), "{file}");
+            assert!(!folder.path().join("journal-damaged").exists());
+        }
+    }
+}
+
+#[test]
+fn a_crash_while_a_damaged_journal_is_discarded_does_not_make_the_application_look_empty() {
+    let (folder, instance) = used_journal();
+    std::fs::rename(folder.path().join("journal-boot"), folder.path().join("journal-damaged")).unwrap();
+    let (_, recovered) = Journal::open_directory(folder.path(), "boot", "pod", Some(&instance)).unwrap();
+    assert_eq!((recovered.damaged, recovered.survivor), (true, Some(instance)));
+}
+
+#[test]
+fn damage_to_either_copy_of_the_owners_name_is_repaired() {
+    let (folder, _) = used_journal();
+    for file in ["pod", "journal-boot/pod", "pod"] {
+        flip(&folder.path().join(file), 0);
+        assert!(Journal::open(folder.path(), "boot", "pod").unwrap().1.checkpoint.is_some(), "{file}");
+    }
+    assert!(Journal::open(folder.path(), "boot", "next").unwrap().1.checkpoint.is_none());
+}
+
+#[test]
+fn damage_that_only_a_snapshot_reads_is_remembered_and_found_by_the_next_process() {
+    let (folder, _) = used_journal();
+    let (journal, recovered) = Journal::open(folder.path(), "boot", "pod").unwrap();
+    let mut checkpoint = recovered.checkpoint.unwrap();
+    record_void(&journal, &mut checkpoint, 100, BOUNDS);
+    assert!(checkpoint.floor > Position(0) && journal.check_damage().is_ok());
+    flip(&folder.path().join("journal-boot/window/0"), 40);
+    assert!(journal.freeze().window(Position(0)..=END, &mut |_, _| Ok(())).is_err());
+    assert!(journal.check_damage().is_err());
+    drop(journal);
+    assert!(Journal::open(folder.path(), "boot", "pod").unwrap().1.damaged);
+}
+
 #[test]
 fn a_segment_is_deleted_once_neither_the_window_nor_the_next_snapshot_needs_it() {
     let folder = tempfile::tempdir().unwrap();
@@ -317,21 +389,27 @@ fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
         assert!(journal.freeze().delivered(Position(5)).unwrap().unwrap().is_incomplete);
         assert!(Database::builder(&path).open().is_err() && !path.join("keyspaces").exists());
     }
-    std::fs::write(path.join("version"), "decree journal 4\n").unwrap();
+    std::fs::write(path.join("version"), "decree journal 5\n").unwrap();
     assert!(Journal::open(folder.path(), "boot", "pod").unwrap_err().detail.contains("unknown format"));
 }
 
 #[test]
-fn a_journal_of_format_2_keeps_its_window_wherever_the_migration_was_interrupted() {
+fn a_journal_of_format_2_or_3_keeps_its_window_wherever_the_migration_was_interrupted() {
     let slot = |n, flags_and_kind: [u8; 2]| [&[9; 32][..], &identity_key(n).0, &flags_and_kind].concat();
     let narrow = [slot(0, [5, 2]), vec![0; 66], slot(2, [0, 1]), vec![7; 30]].concat();
-    let wide = window::widen_slots(&narrow);
+    let wide = [slot(0, [5, 0]), vec![0, 0, 0, 2], vec![0; 70], slot(2, [0, 0]), vec![0, 0, 0, 1]].concat();
+    assert_eq!(window::widen_slots(&narrow), wide);
+    let checked = window::add_checksums(0, &wide);
     let partial = vec![1; 100];
-    for (version, old, new) in [
-        (2, Some(&narrow), None),
-        (2, Some(&narrow), Some(&partial)),
-        (3, Some(&narrow), Some(&wide)),
-        (3, None, Some(&wide)),
+    for (version, old, new, newest) in [
+        (2, Some(&narrow), None, None),
+        (2, Some(&narrow), Some(&partial), None),
+        (3, Some(&narrow), Some(&wide), None),
+        (3, None, Some(&wide), None),
+        (3, Some(&wide), None, None),
+        (3, Some(&wide), None, Some(&partial)),
+        (4, Some(&wide), None, Some(&checked)),
+        (4, None, None, Some(&checked)),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
@@ -340,7 +418,7 @@ fn a_journal_of_format_2_keeps_its_window_wherever_the_migration_was_interrupted
         let path = folder.path().join("journal-boot");
         std::fs::write(path.join("version"), format!("decree journal {version}\n")).unwrap();
         std::fs::remove_dir_all(path.join("window")).unwrap();
-        for (name, segment) in [("window", old), ("window.new", new)] {
+        for (name, segment) in [("window", old), ("window.new", new), ("window.4", newest)] {
             let Some(segment) = segment else { continue };
             std::fs::create_dir(path.join(name)).unwrap();
             std::fs::write(path.join(name).join("0"), segment).unwrap();

@@ -1,8 +1,10 @@
 //! The deduplication window on disk: one fixed-size slot for each position, in segment files.
 //!
 //! ```text
-//!   slot = fingerprint · identity hash · delivery flags u8 · response fingerprint u32 · kind u8
+//!   slot = fingerprint · identity hash · delivery flags u8 · response fingerprint u32 · kind u8 · checksum u32
 //! ```
+//!
+//! The checksum also covers the position. A slot without a command is all zeros.
 //!
 //! A row is written before the commit that moves the checkpoint past it, and means nothing until then. A replay
 //! overwrites rows in place, and old rows expire a file at a time, so no cost depends on the length of the history.
@@ -20,7 +22,9 @@ use decree_wire::command::Fingerprint;
 use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use parking_lot::RwLock;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::damage::DamageFlag;
 use super::error::Error;
 use crate::replica::core::identity::IdentityKey;
 use crate::replica::schema::DeliveryFlags;
@@ -28,14 +32,16 @@ use crate::replica::schema::DeliveryFlags;
 /// The directory within the journal's. Each file in it is named for its first position.
 pub(super) const NAME: &str = "window";
 pub(super) const SEGMENT_POSITIONS: u64 = 1 << 16;
-const SLOT_BYTES: usize = 32 + 32 + 1 + RESPONSE_BYTES + 1;
+const SLOT_BYTES: usize = CONTENT_BYTES + CHECKSUM_BYTES;
+const CONTENT_BYTES: usize = 32 + 32 + 1 + RESPONSE_BYTES + 1;
+const CHECKSUM_BYTES: usize = 4;
 const RESPONSE_BYTES: usize = 4;
 /// The version of the response fingerprint in a snapshot's record. One of another version is ignored.
 const RESPONSE_FORMAT: u8 = 1;
 /// The most slots in one read or write. It divides [`SEGMENT_POSITIONS`].
 pub(super) const CHUNK_SLOTS: u64 = 1024;
 
-/// Kinds of slot. An empty one has kind zero. The kind is last, so that a partly written new slot is empty.
+/// Kinds of slot. An empty one has kind zero.
 const WITHOUT_FLAGS: u8 = 1;
 const WITH_FLAGS: u8 = 2;
 
@@ -80,8 +86,20 @@ impl WindowRow {
         }
     }
 
-    fn from_slot(position: Position, slot: &[u8; SLOT_BYTES]) -> Option<Self> {
-        let (row, rest) = slot.split_last_chunk::<{ RESPONSE_BYTES + 1 }>()?;
+    /// Returns `None` for an empty slot.
+    fn from_slot(position: Position, slot: &[u8; SLOT_BYTES]) -> Result<Option<Self>, Error> {
+        let (content, stored) = slot.split_at(CONTENT_BYTES);
+        if *slot == [0; SLOT_BYTES] {
+            Ok(None)
+        } else if stored == checksum(position, content) {
+            Ok(Self::from_content(position, content))
+        } else {
+            Err(Error::damaged(format!("position {position} in the deduplication window is corrupt")))
+        }
+    }
+
+    fn from_content(position: Position, content: &[u8]) -> Option<Self> {
+        let (row, rest) = content.split_last_chunk::<{ RESPONSE_BYTES + 1 }>()?;
         let row = match (row, rest) {
             (row, [.., WITH_FLAGS]) | ([row @ .., _], [.., WITHOUT_FLAGS]) => row,
             _ => return None,
@@ -90,12 +108,18 @@ impl WindowRow {
     }
 
     fn write_slot(&self, out: &mut Vec<u8>) {
+        let start = out.len();
         out.extend_from_slice(&self.fingerprint.0);
         out.extend_from_slice(&self.key.0);
         out.push(self.flags.map_or(0, |flags| flags.0));
         encode_response(self.response.unwrap_or(ResponseFingerprint::NONE), out);
         out.push(if self.flags.is_some() { WITH_FLAGS } else { WITHOUT_FLAGS });
+        out.extend(checksum(self.position, &out[start..]));
     }
+}
+
+fn checksum(Position(position): Position, content: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    (xxh3_64_with_seed(content, position) as u32).to_be_bytes()
 }
 
 fn encode_response(response: ResponseFingerprint, out: &mut Vec<u8>) {
@@ -109,16 +133,29 @@ fn decode_response(bytes: &[u8]) -> Option<ResponseFingerprint> {
     (response != ResponseFingerprint::NONE).then_some(response)
 }
 
-/// Converts a segment of journal format 2, whose slots have no response fingerprint.
+/// Converts a segment of journal format 2, whose slots have no response fingerprint, to format 3.
 pub(super) fn widen_slots(segment: &[u8]) -> Vec<u8> {
-    let (slots, _) = segment.as_chunks::<{ SLOT_BYTES - RESPONSE_BYTES }>();
-    let mut widened = Vec::with_capacity(slots.len() * SLOT_BYTES);
+    let (slots, _) = segment.as_chunks::<{ CONTENT_BYTES - RESPONSE_BYTES }>();
+    let mut widened = Vec::with_capacity(slots.len() * CONTENT_BYTES);
     for [row @ .., kind] in slots {
         widened.extend_from_slice(row);
         encode_response(ResponseFingerprint::NONE, &mut widened);
         widened.push(*kind);
     }
     widened
+}
+
+/// Converts a segment of journal format 3, whose slots have no checksum. It starts at position `first`.
+pub(super) fn add_checksums(first: u64, segment: &[u8]) -> Vec<u8> {
+    let (contents, _) = segment.as_chunks::<CONTENT_BYTES>();
+    let mut slots = Vec::with_capacity(contents.len() * SLOT_BYTES);
+    for (position, content) in (first..).zip(contents) {
+        match WindowRow::from_content(Position(position), content) {
+            Some(row) => row.write_slot(&mut slots),
+            None => slots.extend([0; SLOT_BYTES]),
+        }
+    }
+    slots
 }
 
 fn segment_of(Position(position): Position) -> u64 {
@@ -129,19 +166,24 @@ fn offset_of(Position(position): Position) -> u64 {
     position % SEGMENT_POSITIONS * SLOT_BYTES as u64
 }
 
-/// The segment files, by their first position. A clone can still read segments that expire later.
+/// The segment files. A clone can still read segments that expire later.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Segments(BTreeMap<u64, Arc<File>>);
+pub(super) struct Segments {
+    /// By their first position.
+    files: BTreeMap<u64, Arc<File>>,
+    pub(super) damage: DamageFlag,
+}
 
 impl Segments {
     pub(super) fn get(&self, position: Position) -> Result<Option<WindowRow>, Error> {
-        let Some(file) = self.0.get(&segment_of(position)) else { return Ok(None) };
+        let Some(file) = self.files.get(&segment_of(position)) else { return Ok(None) };
         let mut slot = [0; SLOT_BYTES];
-        match file.read_exact_at(&mut slot, offset_of(position)) {
-            Ok(()) => Ok(WindowRow::from_slot(position, &slot)),
+        let row = match file.read_exact_at(&mut slot, offset_of(position)) {
+            Ok(()) => WindowRow::from_slot(position, &slot),
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(Error::during("read")(error)),
-        }
+            Err(error) => Err(Error::reading("read")(error)),
+        };
+        row.inspect_err(|error| self.damage.observe(error))
     }
 
     /// Visits the rows in `range`, in order.
@@ -152,17 +194,23 @@ impl Segments {
     ) -> Result<(), E> {
         let (from, last) = range.into_inner();
         let mut slots = Vec::new();
-        for (&first, file) in self.0.range(segment_of(from)..).take_while(|(first, _)| **first <= last.0) {
+        for (&first, file) in self.files.range(segment_of(from)..).take_while(|(first, _)| **first <= last.0)
+        {
             let stored = file.metadata().map_err(Error::during("read"))?.len() / SLOT_BYTES as u64;
             let end = stored.min((last.0 - first).saturating_add(1));
             for start in (from.0.saturating_sub(first)..end).step_by(CHUNK_SLOTS as usize) {
                 slots.resize((end - start).min(CHUNK_SLOTS) as usize, [0; SLOT_BYTES]);
                 file.read_exact_at(slots.as_flattened_mut(), start * SLOT_BYTES as u64)
-                    .map_err(Error::during("read"))?;
-                (start..)
-                    .zip(&slots)
-                    .filter_map(|(index, slot)| WindowRow::from_slot(Position(first + index), slot))
-                    .try_for_each(&mut visit)?;
+                    .map_err(|error| match error.kind() {
+                        // A fork of the log has truncated the file meanwhile.
+                        ErrorKind::UnexpectedEof => Error::during("read")(error),
+                        _ => Error::reading("read")(error),
+                    })
+                    .inspect_err(|error| self.damage.observe(error))?;
+                for (position, slot) in (first + start..).zip(&slots) {
+                    let row = WindowRow::from_slot(Position(position), slot);
+                    row.inspect_err(|error| self.damage.observe(error))?.map_or(Ok(()), &mut visit)?;
+                }
             }
         }
         Ok(())
@@ -187,14 +235,14 @@ impl Window {
 
     pub(super) fn open(journal: &Path) -> Result<Self, Error> {
         let folder = journal.join(NAME);
-        let mut segments = BTreeMap::new();
-        for entry in fs::read_dir(&folder).map_err(Error::during("open"))? {
+        let mut segments = Segments::default();
+        for entry in fs::read_dir(&folder).map_err(Error::reading("open"))? {
             let name = entry.map_err(Error::during("open"))?.file_name();
             if let Some(first) = name.to_str().and_then(|name| name.parse().ok()) {
-                segments.insert(first, open_segment(&folder, first).map_err(Error::during("open"))?);
+                segments.files.insert(first, open_segment(&folder, first).map_err(Error::during("open"))?);
             }
         }
-        Ok(Self { folder, segments: RwLock::new(Segments(segments)) })
+        Ok(Self { folder, segments: RwLock::new(segments) })
     }
 
     pub(super) fn get(&self, position: Position) -> Result<Option<WindowRow>, Error> {
@@ -203,7 +251,7 @@ impl Window {
 
     /// Writes rows in ascending order. The positions between them must have no command.
     pub(super) fn write(&self, rows: &[WindowRow]) -> Result<(), Error> {
-        let Segments(segments) = &mut *self.segments.write();
+        let Segments { files: segments, .. } = &mut *self.segments.write();
         for chunk in rows.chunk_by(|a, b| a.position.0 / CHUNK_SLOTS == b.position.0 / CHUNK_SLOTS) {
             let start = chunk[0].position;
             let mut slots = Vec::with_capacity(chunk.len() * SLOT_BYTES);
@@ -229,12 +277,12 @@ impl Window {
     /// Deletes the rows at and after `from`.
     pub(super) fn truncate(&self, from: Position) -> Result<(), Error> {
         self.delete_segments(from.0..)?;
-        let segment = self.segments.read().0.get(&segment_of(from)).cloned();
+        let segment = self.segments.read().files.get(&segment_of(from)).cloned();
         segment.map_or(Ok(()), |file| file.set_len(offset_of(from))).map_err(Error::during("write"))
     }
 
     fn delete_segments(&self, firsts: impl RangeBounds<u64>) -> Result<(), Error> {
-        let Segments(segments) = &mut *self.segments.write();
+        let Segments { files: segments, .. } = &mut *self.segments.write();
         let mut deleted = segments.extract_if(firsts, |_, _| true);
         deleted
             .try_for_each(|(first, _)| fs::remove_file(self.folder.join(first.to_string())))
@@ -242,9 +290,13 @@ impl Window {
     }
 }
 
+/// Removes an incomplete last slot, which a full disk leaves behind. It would look like damage once the file grows.
 fn open_segment(folder: &Path, first: u64) -> io::Result<Arc<File>> {
     let path = folder.join(first.to_string());
-    File::options().create(true).truncate(false).read(true).write(true).open(path).map(Arc::new)
+    let file = File::options().create(true).truncate(false).read(true).write(true).open(path)?;
+    let size = file.metadata()?.len();
+    file.set_len(size - size % SLOT_BYTES as u64)?;
+    Ok(Arc::new(file))
 }
 
 #[cfg(test)]
@@ -268,6 +320,27 @@ mod tests {
         row.encode(&mut encoded);
         assert_eq!((row.response, encoded), (Some(ResponseFingerprint::new(200, [1, 2])), record(1)));
         assert_eq!(WindowRow::decode(Position(0), &record(2)), Some(WindowRow { response: None, ..row }));
+    }
+
+    #[test]
+    fn any_flipped_bit_in_a_slot_is_damage_but_an_incomplete_last_slot_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(NAME).join("0");
+        let row = |position| WindowRow::decode(Position(position), &[9; 65]).unwrap();
+        let window = Window::create(folder.path()).unwrap();
+        window.write(&[row(0), row(2)]).unwrap();
+        let intact = fs::read(&path).unwrap();
+        for bit in 0..8 * intact.len() {
+            let mut flipped = intact.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&path, flipped).unwrap();
+            let position = Position((bit / 8 / SLOT_BYTES) as u64);
+            assert!(window.get(position).unwrap_err().is_damage(), "bit {bit}");
+        }
+        fs::write(&path, &intact[..intact.len() - 1]).unwrap();
+        let window = Window::open(folder.path()).unwrap();
+        window.write(&[row(3)]).unwrap();
+        assert_eq!([0, 2, 3].map(|at| window.get(Position(at)).unwrap()), [Some(row(0)), None, Some(row(3))]);
     }
 
     proptest! {

@@ -281,3 +281,19 @@ fn an_export_holds_every_pack_and_starts_another_engine() {
     });
     pod.start_app();
 }
+
+#[test]
+fn a_volume_whose_journal_is_damaged_gets_no_replay_even_if_only_the_container_is_to_restart() {
+    let mut pod = Pod::new();
+    pod.start();
+    pod.stores.write(3);
+    pod.stores.members.kill();
+    pod.stores.apps[0] = None;
+    let paths = fs::read_dir(pod.member().state()).unwrap().map(|entry| entry.unwrap().path().join("rows"));
+    let [rows] = &paths.filter(|path| path.exists()).collect::<Vec<_>>()[..] else { panic!("no journal") };
+    fs::write(rows, [1; 100]).unwrap();
+    pod.stores.members.all[0].environment.retain(|(name, _)| *name != "DECREE_RESTART");
+    pod.stores.members.start();
+    until("the eviction", || pod.member().status()["replica"]["callsFor"] == "Eviction");
+    pod.start();
+}

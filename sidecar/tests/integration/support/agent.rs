@@ -113,6 +113,11 @@ impl World {
         }
     }
 
+    /// The sidecar's state directory.
+    pub(crate) fn state(&self) -> &Path {
+        self.folder.path()
+    }
+
     pub(crate) fn start(&self) -> Agent {
         self.start_as(false, self.folder.path())
     }
@@ -204,6 +209,11 @@ impl Agent {
 
     pub(crate) async fn halted(&self) -> Trouble {
         self.until(|progress| progress.state == State::Halted).await.trouble.unwrap()
+    }
+
+    /// Waits for the error with which the sidecar exits.
+    pub(crate) async fn failure(self) -> String {
+        tokio::time::timeout(LIMIT, self.task).await.unwrap().unwrap().unwrap_err().to_string()
     }
 
     /// Stops the agent gracefully, like SIGTERM.
