@@ -439,7 +439,7 @@ impl Sidecar {
     #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
         let facts = AgentFacts::of(&self.replica, Some(&self.handover));
-        let (commands, cursor) = self.events.outbox().unemitted(limit)?;
+        let (commands, cursor) = self.events.outbox().unemitted(limit, facts.unsettled)?;
         if facts.is_inactive || !facts.may_speak_alone() {
             return None;
         }

@@ -97,7 +97,7 @@ impl Subscriptions {
 }
 
 /// What the agent and its replica are doing.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AgentFacts {
     /// Its revision is not the active one. An agent that is paused for a handover is still active.
     pub(crate) is_inactive: bool,
@@ -105,6 +105,10 @@ pub(crate) struct AgentFacts {
     pub(crate) can_vote: bool,
     /// Its outcomes differ from those of a majority of the class or from the history, or a resync may discard them.
     pub(crate) is_wrong: bool,
+    /// It is wrong because its application lacks an acknowledged write.
+    pub(crate) lacks_write: bool,
+    /// The first command that may yet turn out to be such a write. Its events and all later ones wait.
+    pub(crate) unsettled: Option<Position>,
     /// Another agent has differed from it, so it is no majority by itself.
     pub(crate) is_disputed: bool,
     /// The command that is held until a skip is decided.
@@ -121,11 +125,15 @@ impl AgentFacts {
     pub(crate) fn of(replica: &Handle, handover: Option<&Handover>) -> Self {
         // This comes first, because the end of a resync makes the agent inactive.
         let is_resyncing = handover.is_some_and(Handover::is_resyncing);
+        let unsettled = replica.history().first_unsettled();
+        let lacks_write = replica.history().lacks_write();
         Self {
             is_inactive: handover.is_some_and(Handover::is_inactive),
             can_vote: replica.with_progress(|progress| progress.reached || progress.blocked_at().is_some()),
             is_disputed: replica.history().is_disputed(),
-            is_wrong: is_resyncing || replica.history().has_wrong_outcomes(),
+            is_wrong: is_resyncing || lacks_write || replica.history().has_wrong_outcomes(),
+            lacks_write,
+            unsettled,
             held: replica.held_command(),
         }
     }

@@ -36,9 +36,12 @@ pub(crate) mod class_start;
 mod draft;
 pub(crate) mod export;
 mod pending_events;
+mod server_errors;
 
 use draft::{Draft, DraftState};
 use export::ReplicaExport;
+
+const LACKS_WRITE: &str = "the application lacks an acknowledged write; see WriteMissing";
 
 /// A round or a handover at the entry `last`.
 pub(super) struct Round<'a> {
@@ -149,10 +152,23 @@ impl<'a> Round<'a> {
 
     /// This replica's vote in a handover.
     pub(super) async fn vote(&mut self) -> Vote {
+        if self.server_errors().is_err() {
+            // The digest may equal the other agents', but this vote agrees with none, so that one of them is elected.
+            return Vote::with_failed_check(&self.digest(), "", &self.context.options.agent, LACKS_WRITE);
+        }
         self.access.snapshots.reclaim_kept_copy();
         let check = self.read_state(Occasion::Snapshot, None).await;
         let checked = self.checks.finish_now(check).await;
         check::vote(self.digest(), &self.context.options.agent, checked.as_ref())
+    }
+
+    /// The server errors that may yet turn out to be missing writes. Fails if one has, unless a resync keeps this state.
+    fn server_errors(&self) -> Result<Vec<Position>, Error> {
+        if self.context.admission.is_chosen() {
+            return Ok(Vec::new());
+        }
+        let history = self.context.state.history.read();
+        if history.missing.is_empty() { Ok(history.unsettled.all()) } else { Err(Error::failed(LACKS_WRITE)) }
     }
 
     fn digest(&self) -> String {
@@ -173,6 +189,7 @@ impl<'a> Round<'a> {
         if self.skips.has_changed() {
             return Err(Error::failed("the skipped commands have just changed"));
         }
+        let server_errors = self.server_errors()?;
         let skips = self.context.config.skips.borrow().clone();
         let lineage = self.dispatcher.lineage().cloned().ok_or_else(unprocessed)?;
         let position = self.last.position;
@@ -210,6 +227,7 @@ impl<'a> Round<'a> {
         let export = Box::new(ReplicaExport {
             pending,
             needs_log_until,
+            server_errors,
             values: Values {
                 last: self.last,
                 log_time,

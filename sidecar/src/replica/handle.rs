@@ -73,7 +73,8 @@ impl Handle {
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
         let supported = self.log().supports_snapshots();
-        let is_intact = !self.state.status.read().findings.has_altered_state;
+        let has_altered_state = self.state.status.read().findings.has_altered_state;
+        let is_intact = !has_altered_state && !self.history().lacks_write();
         let progress = self.state.status.progress();
         let is_healthy =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();

@@ -30,11 +30,13 @@ pub(crate) mod missing;
 pub(crate) mod recent;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unsettled;
 
 use early::EarlyStatuses;
 use limits::{MAX_COMMANDS, MAX_ITEMS};
 use missing::MissingWrites;
 use recent::RecentResponses;
+use unsettled::UnsettledErrors;
 
 /// How long the agent that appended the last record collects statuses for the next one.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,6 +147,11 @@ impl SharedHistory {
         self.read().is_idle() && self.comparison.lock().is_none() && self.costs.lock().is_empty()
     }
 
+    /// The first command whose server error may still turn out to be a missing write.
+    pub(super) fn first_unsettled(&self) -> Option<Position> {
+        self.history.lock().unsettled.first()
+    }
+
     pub(super) fn read(&self) -> impl std::ops::Deref<Target = History> {
         self.history.lock()
     }
@@ -184,6 +191,7 @@ pub(super) struct History {
     /// The commands for which it has.
     accepted_refusals: Vec<Position>,
     pub(super) missing: MissingWrites,
+    pub(super) unsettled: UnsettledErrors,
 }
 
 impl History {
@@ -246,11 +254,13 @@ impl History {
             && let Some(command) = self.command_mut(position)
         {
             command.is_acknowledged = true;
+            self.unsettled.settle(position);
         }
     }
 
     /// Notes that a client received the outcome of the command at `position` from this agent.
     pub(super) fn acknowledge(&mut self, position: Position) {
+        self.unsettled.settle(position);
         if let Some(command) = self.command_mut(position) {
             command.is_acknowledged = true;
             self.corrections_due |= command.needs_correction();
@@ -320,6 +330,7 @@ impl History {
         let Applied { position, status: replayed, is_live, .. } = *command;
         if is_live {
             self.missing.compare(position, replayed, succeeded(recorded));
+            self.unsettled.compare(position, succeeded(recorded));
             None
         } else if succeeded(replayed) {
             self.compare_refusal(position, recorded, replayed)

@@ -67,6 +67,11 @@ pub(crate) trait Export: Send + Sync + fmt::Debug {
     /// Call this once no event is unemitted.
     fn logged_events(&self) -> LoggedEvents;
 
+    /// Fails if the state turns out to lack a write that succeeded in another pod.
+    fn confirm_writes(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Stores the first snapshot of each added class that has none. This snapshot may replace what those derive from.
     fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async { Ok(()) })

@@ -69,12 +69,14 @@ struct Claims {
 }
 
 /// What the emitter needs to know about its replica.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaView {
     /// `None` until the replica is open.
     pub(crate) state: Option<State>,
     /// Its outcomes are disputed, or differ from the history.
     pub(crate) is_wrong: bool,
+    /// The first command whose outcome may yet turn out to be wrong.
+    pub(crate) unsettled: Option<Position>,
     /// Its revision is not the active one. An agent that is paused for a handover is still active.
     pub(crate) is_inactive: bool,
 }
@@ -259,7 +261,12 @@ impl Emitter<'_> {
 
     /// The next records, the cursor after them, and whether they are all that is pending.
     fn next_transaction(&self) -> Option<(Vec<NewRecord>, Position, bool)> {
-        let (outcomes, cursor) = self.events.outbox().unemitted(MAX_RECORDS)?;
+        let replica = (self.replica)();
+        let (outcomes, cursor) = self.events.outbox().unemitted(MAX_RECORDS, replica.unsettled)?;
+        // The replica has its own thread, and may have added an outcome that must wait.
+        if !replica.may_emit() || (self.replica)() != replica {
+            return None;
+        }
         let mut records = Vec::with_capacity(outcomes.len());
         let mut bytes = 0;
         for applied in &outcomes {

@@ -267,12 +267,21 @@ impl Outbox {
         self.accepted_before = self.next;
     }
 
-    /// Up to `limit` outcomes from the cursor on, and the cursor after them. `None` if it cannot advance.
-    pub(crate) fn unemitted(&self, limit: usize) -> Option<(Vec<Arc<AppliedCommand>>, Position)> {
-        if !self.is_behind() || self.lacks_outcomes() || self.defers_to_others() {
+    /// Up to `limit` outcomes from the cursor on and before `end`, and the cursor after them. `None` if it cannot
+    /// advance.
+    pub(crate) fn unemitted(
+        &self,
+        limit: usize,
+        end: Option<Position>,
+    ) -> Option<(Vec<Arc<AppliedCommand>>, Position)> {
+        let is_before_end = |position| end.is_none_or(|end| position < end);
+        let waits = self.defers_to_others() || !is_before_end(self.lowest_cursor());
+        if !self.is_behind() || self.lacks_outcomes() || waits {
             return None;
         }
-        let outcomes = self.pending.iter().take(limit).take_while(|applied| !self.is_deferred(applied));
+        let outcomes = self.pending.iter().take(limit);
+        let outcomes =
+            outcomes.take_while(|applied| !self.is_deferred(applied) && is_before_end(applied.position));
         let outcomes: Vec<_> = outcomes.cloned().collect();
         let next = self.pending.get(outcomes.len()).map_or(self.next, |first_left| first_left.position);
         Some((outcomes, next))
@@ -330,8 +339,19 @@ pub(crate) mod tests {
     }
 
     fn unemitted(outbox: &Outbox, limit: usize) -> Option<(Vec<u64>, u64)> {
-        let (outcomes, next) = outbox.unemitted(limit)?;
+        let (outcomes, next) = outbox.unemitted(limit, None)?;
         Some((outcomes.iter().map(|applied| applied.position.0).collect(), next.0))
+    }
+
+    #[test]
+    fn the_cursor_stops_at_an_outcome_that_must_wait() {
+        let mut outbox = Outbox::default();
+        fill(&mut outbox, 0..4, 1);
+        let (outcomes, next) = outbox.unemitted(9, Some(Position(2))).unwrap();
+        assert_eq!((outcomes.len(), next), (2, Position(2)));
+        outbox.advance(next);
+        assert!(outbox.unemitted(9, Some(Position(2))).is_none());
+        assert_eq!(unemitted(&outbox, 9), Some((vec![2, 3], 4)));
     }
 
     #[test]

@@ -105,6 +105,10 @@ impl Appender<'_> {
                 self.end_deferral(cursor, round().saturating_sub(since_round));
             }
             let records = self.plan(facts, takes_over, moved.elapsed() >= CURSOR_INTERVAL, window);
+            // The replica has its own thread, and may have added an event that must wait.
+            if self.host.facts() != facts {
+                continue;
+            }
             if records.is_empty() {
                 let has_changed =
                     |state: &State| has_moved(state) || state.confirmed(facts.is_disputed) != confirmed;
@@ -164,7 +168,7 @@ impl Appender<'_> {
         if !is_fit || !(takes_over || quorum.is_appender(&lowest.appender)) {
             return Vec::new();
         }
-        let end = facts.held.map_or(confirmed, |held| held.min(confirmed));
+        let end = [facts.held, facts.unsettled].into_iter().flatten().fold(confirmed, Position::min);
         let plans = self.open(&state).map(|(name, active)| Plan {
             name,
             cursor: active.cursor,
@@ -219,6 +223,7 @@ impl Appender<'_> {
             let why = match error {
                 _ if rounds < STALLED_ROUNDS => return,
                 Some(error) => error,
+                None if facts.lacks_write => "this agent's application lacks a write; see WriteMissing",
                 None if lacks => "an agent must replay the log to produce them again",
                 None if state.confirmed(facts.is_disputed) > Some(cursor.cause)
                     && self.defers(state, cursor) =>

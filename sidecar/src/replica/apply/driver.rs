@@ -259,6 +259,9 @@ impl<'a> Driver<'a> {
         let head = checkpointer.start_head();
         for applied in &entries {
             let is_live = head.is_some_and(|head| applied.entry.position() >= head);
+            if is_live {
+                checks.replay.note_server_error(applied);
+            }
             for observer in observers.with(checks) {
                 observer.applied(applied, is_live)?;
             }

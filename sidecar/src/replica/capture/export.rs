@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
-use super::class_start;
+use super::{class_start, server_errors};
 use crate::app::Delivery;
 use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
@@ -50,6 +50,8 @@ pub(crate) struct ReplicaExport {
     pub(crate) needs_log_until: Option<Position>,
     /// See [`LoggedEvents::pending`].
     pub(crate) pending: Option<Part>,
+    /// The commands whose server errors may yet turn out to be missing writes.
+    pub(crate) server_errors: Vec<Position>,
     pub(crate) role: Role,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) queues: Queues,
@@ -86,6 +88,11 @@ impl Export for ReplicaExport {
         let of_queues = if has_own_events { self.queues.appended_by() } else { None };
         let appended_by = of_handover.into_iter().chain(of_queues).max_by_key(|place| place.position);
         LoggedEvents { unsent_from: ledger.unsent_from(), appended_by, pending: self.pending.clone() }
+    }
+
+    fn confirm_writes(&self) -> BoxFuture<'_, Result<(), Error>> {
+        let next = self.values.last.position.next();
+        Box::pin(server_errors::confirm(&*self.log, &self.role.class, &self.server_errors, next))
     }
 
     fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {

@@ -177,6 +177,18 @@ impl ReplayCheck {
         }
     }
 
+    /// Notes a live server error that no digest covers. Call it before any observer can pass the outcome on.
+    pub(crate) fn note_server_error(&self, applied: &Applied) {
+        if let Some((delivery, outcome)) = applied.exchange()
+            && outcome.status >= 500
+            && applied.response.is_none()
+            && !applied.is_redelivery
+            && applied.entry.settings.class.treatment(delivery.command).digest != DigestOf::None
+        {
+            self.history.write().unsettled.push(applied.entry.position());
+        }
+    }
+
     /// Whether an administrator has accepted any difference at `position`.
     pub(crate) fn is_accepted(&self, position: Position) -> bool {
         let imported =

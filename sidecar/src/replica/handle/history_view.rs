@@ -31,6 +31,16 @@ impl HistoryView<'_> {
         findings.is_outvoted || findings.contradiction.is_some()
     }
 
+    /// Whether the application has failed a command that the log records as a success.
+    pub(crate) fn lacks_write(&self) -> bool {
+        !self.state.history.read().missing.is_empty()
+    }
+
+    /// The first command that the log may yet show to be such a one. Call this before [`Self::lacks_write`].
+    pub(crate) fn first_unsettled(&self) -> Option<Position> {
+        self.state.history.first_unsettled()
+    }
+
     /// Whether the application is [disputed](crate::replica::dispute), so that it may not speak for its class alone.
     pub(crate) fn is_disputed(&self) -> bool {
         self.state.status.read().findings.is_disputed

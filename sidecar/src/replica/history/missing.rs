@@ -24,12 +24,16 @@ impl MissingWrites {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         let (position, status) = self.0.first_key_value()?;
         let message = format!(
             "The application responded with status {status} to the command at position {position}, which the log records \
-             as a success. It may lack that write, so this pod refuses barrier reads and reads with a token. Fix the \
-             cause, such as a full disk, and delete the pod to rebuild it."
+             as a success. It may lack that write, so this pod refuses barrier reads and reads with a token, and \
+             provides no snapshots or events. Fix the cause, such as a full disk, and delete the pod to rebuild it."
         );
         Some(Trouble { reason: reason::WRITE_MISSING.into(), message })
     }

@@ -184,3 +184,21 @@ async fn a_server_error_for_a_recorded_success_is_a_missing_write_until_a_correc
     full.reset_digests();
     assert_eq!(full.missing.trouble(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_server_error_is_unsettled_until_a_client_or_the_log_decides_it_or_it_times_out() {
+    let record = append(&mut instance(&[500, 200, 500], 7, true)).await;
+    let mut history = instance(&[500; 4], 7, true);
+    for position in 1..=4 {
+        history.unsettled.push(Position(position));
+    }
+    history.acknowledge(Position(1));
+    assert_eq!(history.unsettled.first(), Some(Position(2)));
+    history.observe(&record, Some("a"), 0);
+    assert!(!history.missing.is_empty());
+    assert_eq!(history.unsettled.all(), [Position(3), Position(4)], "a correction may follow");
+    tokio::time::advance(Duration::from_secs(2)).await;
+    assert_eq!(history.unsettled.first(), Some(Position(4)));
+    tokio::time::advance(Duration::from_secs(13)).await;
+    assert_eq!(history.unsettled.first(), None);
+}

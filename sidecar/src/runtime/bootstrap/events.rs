@@ -41,6 +41,7 @@ async fn emit_as_configured(agent: &Agent) {
         ReplicaView {
             state: Some(engine.replica.with_progress(|progress| progress.state)),
             is_wrong: !facts.may_speak_alone(),
+            unsettled: facts.unsettled,
             is_inactive: facts.is_inactive,
         }
     };

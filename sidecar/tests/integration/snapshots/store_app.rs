@@ -49,6 +49,8 @@ pub(super) struct AppState {
     pub(super) fails_imports: AtomicBool,
     /// Makes `POST /data/poison` succeed.
     pub(super) is_fixed: AtomicBool,
+    /// Makes `PUT` fail with 507.
+    pub(super) is_full: AtomicBool,
     /// Makes imports lose a key.
     pub(super) is_lossy: AtomicBool,
     /// Makes each write report a length that is larger by this much, as another version might.
@@ -99,8 +101,15 @@ impl AppState {
     }
 }
 
-async fn replace(State(app): State<Arc<AppState>>, Path(key): Path<String>, body: String) -> String {
-    app.update(key, |value| *value = body)
+async fn replace(
+    State(app): State<Arc<AppState>>,
+    Path(key): Path<String>,
+    body: String,
+) -> Result<String, StatusCode> {
+    if app.is_full.load(SeqCst) {
+        return Err(StatusCode::INSUFFICIENT_STORAGE);
+    }
+    Ok(app.update(key, |value| *value = body))
 }
 
 async fn append(State(app): State<Arc<AppState>>, Path(key): Path<String>, body: String) -> String {
