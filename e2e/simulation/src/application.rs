@@ -16,9 +16,9 @@ use crate::instance::Instance;
 use crate::model::{self, Revision};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
-use crate::scenario::{CLASSES, Class, ClassId, ROLLING, SAVE_PATH};
+use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, ROLLING, SAVE_PATH};
 use crate::world::{HandoverStep, TakenStep, World};
-use crate::{handovers, sharing, upstream};
+use crate::{failed_writes, handovers, sharing, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";
@@ -134,6 +134,10 @@ impl Application {
             sharing::check_delivery(world, &self.pod, instance, position);
         }
         self.note_rebuild(world, instance);
+        if instance.fails_at.take_if(|at| *at == position).is_some() {
+            failed_writes::fail(world, &self.pod, instance, position);
+            return outcome(FAILED_WRITE, Bytes::new());
+        }
         let revision = Revision { rules: self.revision.rules ^ instance.drift, ..self.revision };
         let model = &world.models[self.class];
         let damage = &mut world.damage[self.class];

@@ -90,7 +90,7 @@ impl Clients {
 }
 
 /// Waits at one pod for the result at `position`, as the proposer does.
-fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
+pub(crate) fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
     let pod = &cluster.pods[index];
     let world = cluster.world.clone();
     let Some(sidecar) = pod.sidecar.clone() else { return };

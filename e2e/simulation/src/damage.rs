@@ -11,7 +11,7 @@ use decree_wire::position::Position;
 /// An index into [`Damage::defects`].
 pub(crate) type DefectId = usize;
 
-/// A fault of one application instance: it has silently lost its state, or has drifted to other rules.
+/// A fault of one application instance: it has silently lost its state, drifted to other rules, or failed a write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defect {
     pub(crate) pod: String,
@@ -29,6 +29,9 @@ pub(crate) struct Defect {
     pub(crate) is_adopted: bool,
     /// The last snapshot that has its outcomes but not its state, and whose votes covered neither.
     pub(crate) outcomes_stored_at: Option<Position>,
+    pub(crate) is_failed_write: bool,
+    /// When its pod first reported `WriteMissing`.
+    pub(crate) reported_at: Option<Duration>,
 }
 
 impl Defect {

@@ -87,7 +87,7 @@ fn is_disputed(pod: &Pod) -> bool {
 }
 
 /// Restarts the other pods of a revision slowly, and sometimes the remaining pod's sidecar too.
-fn isolate(cluster: &mut Cluster, index: usize) {
+pub(crate) fn isolate(cluster: &mut Cluster, index: usize) {
     let class = cluster.pods[index].class();
     let revision = cluster.pods[index].revision();
     let outage = Duration::from_secs(cluster.world.lock().rng.u64(3..25));

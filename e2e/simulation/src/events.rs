@@ -8,7 +8,8 @@ use decree_wire::position::Position;
 
 use crate::application::response;
 use crate::cluster::Cluster;
-use crate::scenario::ClassId;
+use crate::failed_writes;
+use crate::scenario::{ClassId, FAILED_WRITE};
 use crate::world::World;
 
 /// How long the cursor stands still before an agent rebuilds its application to regain the outcomes.
@@ -56,7 +57,9 @@ impl Topic {
         }
         for (position, outcome) in &events {
             let hash = world.models[class].hash_at(*position).unwrap_or_default();
-            if outcome.body != response(&world.scenario.classes[class], hash)
+            failed_writes::check_events(world, class, pod, simulation::now());
+            if (outcome.status == FAILED_WRITE
+                || outcome.body != response(&world.scenario.classes[class], hash))
                 && let Err(why) =
                     world.damage[class].explain_event(pod, *position, &outcome.body, simulation::now())
             {

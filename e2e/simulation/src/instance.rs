@@ -26,6 +26,8 @@ pub(crate) struct Instance {
     pub(crate) secret: u64,
     /// Changes its rules, which becomes a defect with the next command. No export includes it.
     pub(crate) drift: u64,
+    /// The command that it will fail with a server error.
+    pub(crate) fails_at: Option<Position>,
     pub(crate) defect: Option<DefectId>,
     /// The defect in the state that it has imported.
     pub(crate) inherited: Option<DefectId>,

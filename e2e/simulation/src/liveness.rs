@@ -73,7 +73,7 @@ impl Probe {
 }
 
 pub(crate) fn has_alarm(pod: &Pod) -> bool {
-    pod.reports(reason::DISPUTED) || pod.reports(reason::STATE_CHANGED)
+    [reason::DISPUTED, reason::STATE_CHANGED, reason::WRITE_MISSING].iter().any(|reason| pod.reports(reason))
 }
 
 pub(crate) fn reports_replayed_state(pod: &Pod) -> bool {

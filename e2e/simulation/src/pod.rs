@@ -1,6 +1,7 @@
 //! A pod: its application, its sidecar, and the files that outlive both containers.
 
 use std::cell::Cell;
+use std::fs;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -116,6 +117,18 @@ impl Pod {
 
     pub(crate) fn reports(&self, reason: &str) -> bool {
         self.troubles().iter().any(|trouble| trouble.reason == reason)
+    }
+
+    /// Flips a bit in the journal's rows or in its deduplication window. The sidecar must not be running.
+    pub(crate) fn damage_journal(&self) {
+        let rng = &mut self.application.process.world.lock().rng;
+        let path =
+            self.directory.path().join("journal-boot").join(if rng.bool() { "rows" } else { "window/0" });
+        tracing::info!(parent: &self.span, "{} is damaged", path.display());
+        let mut content = fs::read(&path).expect("read the journal");
+        let at = rng.usize(..content.len());
+        content[at] ^= 1 << rng.u8(..8);
+        fs::write(&path, content).expect("write the journal");
     }
 
     /// Deletes the pod, and returns the task that shuts its sidecar down. Its containers no longer restart.

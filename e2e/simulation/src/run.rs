@@ -21,8 +21,8 @@ use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
 use crate::{
-    divergence, event_requests, handover_crashes, invariants, resyncs, sharing, sharing_crashes,
-    subscriptions,
+    divergence, event_requests, failed_writes, handover_crashes, invariants, resyncs, sharing,
+    sharing_crashes, subscriptions,
 };
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
@@ -39,6 +39,8 @@ struct Run {
     cluster: Cluster,
     operator: Operator,
     administrator: Administrator,
+    /// The administrator applies no remedy, even if there are no random faults.
+    is_unattended: bool,
     faults: Faults,
     workload: Option<Workload>,
     probe: Option<Probe>,
@@ -63,12 +65,16 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         workload,
         operator,
         administrator: Administrator::default(),
+        is_unattended: false,
         faults: Faults::default(),
         topics,
         probe: None,
     };
 
     let mut clients = Clients::default();
+    if run.cluster.world.lock().scenario.fails_writes {
+        run.fail_writes(&mut clients).await?;
+    }
     while simulation::now() < FAULT_PERIOD * factor {
         clients.tick(&mut run.cluster);
         run.tick().await?;
@@ -126,7 +132,7 @@ impl Run {
         if let Some(workload) = &mut self.workload {
             workload.tick(&mut self.cluster);
         }
-        if !self.cluster.world.lock().has_faults {
+        if !self.cluster.world.lock().has_faults && !self.is_unattended {
             let workload = self.workload.as_mut();
             self.administrator.tick(Engine {
                 cluster: &mut self.cluster,
@@ -137,6 +143,7 @@ impl Run {
         let is_releasing =
             self.workload.as_ref().is_some_and(|workload| workload.is_releasing(&self.cluster));
         divergence::tick(&mut self.cluster);
+        failed_writes::tick(&self.cluster);
         resyncs::tick(&mut self.cluster, is_releasing);
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
@@ -195,7 +202,32 @@ impl Run {
         {
             workload.release_gradually(&self.cluster);
         }
-        for _ in 0..20 {
+        self.serve(clients, 20).await
+    }
+
+    /// Lets one pod or all of them fail a write, sometimes around a handover, and leaves them so for a while.
+    async fn fail_writes(&mut self, clients: &mut Clients) -> Result<(), String> {
+        self.converge(RECOVERY_TIMEOUT).await?;
+        self.is_unattended = true;
+        self.serve(clients, 10).await?;
+        if let Some(workload) = &mut self.workload {
+            workload.release_gradually(&self.cluster);
+        }
+        let ticks = self.cluster.world.lock().rng.u32(..12);
+        self.serve(clients, ticks).await?;
+        for victim in failed_writes::choose_victims(&self.cluster) {
+            failed_writes::inject(&mut self.cluster, &victim);
+            self.serve(clients, 10).await?;
+        }
+        self.serve(clients, 15).await?;
+        failed_writes::disturb(&mut self.cluster);
+        self.serve(clients, 60).await?;
+        self.is_unattended = false;
+        Ok(())
+    }
+
+    async fn serve(&mut self, clients: &mut Clients, ticks: u32) -> Result<(), String> {
+        for _ in 0..ticks {
             clients.tick(&mut self.cluster);
             self.tick().await?;
         }
@@ -250,7 +282,7 @@ impl Run {
         Ok(())
     }
 
-    /// Whether the pod has a state from before a resync, or a defect that a comparison with another pod shows.
+    /// Whether the pod has a state from before a resync, or a defect that the history or another pod shows.
     fn needs_repair(&self, pod: &Pod) -> bool {
         let defect = pod.defect();
         let world = self.cluster.world.lock();
@@ -258,7 +290,7 @@ impl Run {
         let is_visible = defect.is_some_and(|defect| {
             !defect.is_adopted
                 && class.agents > 1
-                && (class.has_state_check || defect.wrong_digest_from.is_some())
+                && (class.has_state_check || defect.is_failed_write || defect.wrong_digest_from.is_some())
         });
         is_visible
             || pod.class() == ROLLING

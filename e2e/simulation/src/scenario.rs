@@ -35,6 +35,11 @@ pub const SHARING_SEEDS: Range<u64> = 600..700;
 pub(crate) const SHARING_PERIOD: u64 = 1200;
 /// The first seeds whose hashes arrive late. The pattern repeats from the end of the range.
 pub const LATE_SEEDS: Range<u64> = SHARING_PERIOD..2 * SHARING_PERIOD;
+/// The first seeds in which applications fail acknowledged writes. The pattern repeats after `FAILED_WRITE_PERIOD` seeds.
+pub const FAILED_WRITE_SEEDS: Range<u64> = 2400..2500;
+pub(crate) const FAILED_WRITE_PERIOD: u64 = 4800;
+/// The status of such a write. It is an outcome, as a server error is for a replicated request.
+pub(crate) const FAILED_WRITE: u16 = 507;
 /// Every seed from here on is like those in [`COMBINED_SEEDS`].
 pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
@@ -145,6 +150,8 @@ pub(crate) struct Scenario {
     pub(crate) shares_first_start: bool,
     /// The log is at [`PACING_LEVEL`], so hashes arrive late and slow checks are spaced.
     pub(crate) has_late_hashes: bool,
+    /// Applications of the class [`ROLLING`] fail acknowledged writes, and there are no random faults.
+    pub(crate) fails_writes: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -194,6 +201,7 @@ impl Scenario {
             shares_state: false,
             shares_first_start: false,
             has_late_hashes: false,
+            fails_writes: false,
         }
     }
 
@@ -276,6 +284,21 @@ impl Scenario {
         self.poison_rate = self.poison_rate.min(0.005);
     }
 
+    pub(crate) fn add_failed_writes(&mut self, rng: &mut Rng, seed: u64) {
+        self.fails_writes = true;
+        match seed % 5 {
+            0 | 1 => self.add_subscriptions(rng, seed),
+            4 => self.add_sharing(rng, seed),
+            _ => {}
+        }
+        let class = &mut self.classes[ROLLING];
+        class.agents = pick(rng, [2, 3, 3]);
+        class.aborts = false;
+        // Neither the digest nor a state check shows the failure in most runs.
+        class.idempotent = rng.u8(..4) > 0;
+        class.has_state_check = rng.u8(..4) == 0;
+    }
+
     /// Whether the class's sidecars read and append the notes of handovers.
     pub(crate) fn has_revisions(&self, class: ClassId) -> bool {
         self.hands_over(class) || self.shares_state && class == ROLLING
@@ -302,6 +325,7 @@ impl Scenario {
         let classes = CLASSES.iter().zip(&self.classes).enumerate().map(|(id, (name, class))| {
             let &Class { idempotent, max_attempts, makes_calls, .. } = class;
             let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
+            settings.final_statuses.extend(self.fails_writes.then_some(FAILED_WRITE));
             settings.digest_generation = class.digest_generation;
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id) && !self.are_handovers_off;

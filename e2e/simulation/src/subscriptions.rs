@@ -7,10 +7,10 @@ use decree_wire::command::Command;
 use decree_wire::position::Position;
 
 use crate::application::response;
-use crate::disputes;
 use crate::feed::Feed;
 use crate::scenario::{ClassId, Route};
 use crate::world::World;
+use crate::{disputes, failed_writes};
 
 /// Longer than any interval between the ballots of an agent that has work.
 const IDLE_AFTER: Duration = Duration::from_secs(12);
@@ -40,6 +40,9 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command, sent: D
     }
 
     let Route { source, receiver, .. } = feed.route;
+    if !events.is_empty() {
+        failed_writes::check_events(world, source, &agent, sent);
+    }
     let class = &world.scenario.classes[source];
     let model = &world.models[source];
     let commands = model.before(causes.end).iter().filter(|(cause, _)| causes.contains(cause));

@@ -16,8 +16,9 @@ use crate::damage::Damage;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, KEYED_SEEDS, KeyUpgrade, LATE_SEEDS, ONLY_COMBINED_FROM, ROLLING,
-    SHARING_PERIOD, SHARING_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
+    COMBINED_SEEDS, ClassId, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS, KeyUpgrade, LATE_SEEDS,
+    ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS,
+    Scenario,
 };
 use crate::shared_states::SharedStates;
 
@@ -184,6 +185,9 @@ impl World {
         if SHARING_SEEDS.contains(&(seed % SHARING_PERIOD)) {
             scenario.add_sharing(&mut rng, seed);
         }
+        if FAILED_WRITE_SEEDS.contains(&(seed % FAILED_WRITE_PERIOD)) && seed < ONLY_COMBINED_FROM {
+            scenario.add_failed_writes(&mut rng, seed);
+        }
         scenario.has_late_hashes = LATE_SEEDS.contains(&(seed % LATE_SEEDS.end));
         tracing::info!("{scenario:#?}");
         Self {
@@ -191,8 +195,8 @@ impl World {
             event_payloads: BTreeMap::new(),
             last_subscription_entry: Duration::ZERO,
             rng,
+            has_faults: !scenario.fails_writes,
             scenario,
-            has_faults: true,
             fixes: BTreeMap::new(),
             log: MemoryLog::new(),
             log_start: Position(0),

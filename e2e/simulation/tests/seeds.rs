@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS,
-    STATE_LOSSES, SUBSCRIPTION_SEEDS, run, run_all,
+    COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, Report, SHARING_CRASHES,
+    SHARING_SEEDS, STATE_LOSSES, SUBSCRIPTION_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -143,6 +143,27 @@ fn seeds_with_late_hashes_keep_every_invariant_with_every_feature() {
     }
 }
 
+#[test]
+fn a_pod_that_lacks_a_write_provides_no_snapshot_or_event_and_its_class_recovers() {
+    let report = run_without_failure(FAILED_WRITE_SEEDS.start..FAILED_WRITE_SEEDS.start + 30);
+    for (what, least) in [
+        ("failed writes", 20),
+        ("ticks after a snapshot was withheld before the report of a missing write", 1),
+        ("classes in which every pod lacks a write", 2),
+        ("sidecar restarts with a missing write", 1),
+        ("damaged journals with a missing write", 1),
+        ("disputed pods left alone", 1),
+        ("remedies by deleting a diverged pod", 5),
+        ("resyncs from a pod with a wrong state", 1),
+        ("handovers between running pods", 5),
+        ("snapshots stored", 100),
+        ("events emitted", 100),
+        ("events posted", 100),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
 /// Gives this thread, and those that it starts, the lowest CPU priority. The seeds fill every core for minutes but have
 /// no deadlines in real time, unlike the test cluster that `cargo verify` runs beside them.
 fn lower_priority() {
@@ -226,6 +247,7 @@ fn a_seed_replays_exactly() {
         .chain(COMBINED_SEEDS.take(1))
         .chain(SHARING_SEEDS.take(2))
         .chain(LATE_SEEDS.take(2))
+        .chain(FAILED_WRITE_SEEDS.take(1))
     {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }

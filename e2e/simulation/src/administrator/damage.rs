@@ -16,9 +16,10 @@ use crate::{liveness, resyncs};
 /// How long a class gets to settle before the next remedy for `Diverged`.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Whether the engine has the condition `Diverged` because of `class`.
+/// Whether the engine has the condition `Diverged` because of `class`, or reports `WriteMissing`, which has the same
+/// remedies.
 fn has_diverged(engine: &Engine<'_>, class: ClassId) -> bool {
-    let reasons = [reason::DISPUTED, reason::STATE_CHANGED, reason::NOT_DETERMINISTIC];
+    let reasons = [reason::DISPUTED, reason::STATE_CHANGED, reason::NOT_DETERMINISTIC, reason::WRITE_MISSING];
     let is_active = |pod: &&Pod| pod.heartbeat.as_ref().is_some_and(|(heartbeat, _)| heartbeat.is_active());
     let mut active = engine.cluster.members(class).filter(is_active);
     engine.operator.planner.agents_differ(CLASSES[class])

@@ -1,0 +1,125 @@
+//! Makes applications fail a write that another pod acknowledges, and checks that none of them speaks for its class.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use decree_sidecar::log::NewEntry;
+use decree_sidecar::simulation::{self, StoredSnapshot};
+use decree_wire::command::Command;
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+
+use crate::cluster::Cluster;
+use crate::damage::Defect;
+use crate::instance::Instance;
+use crate::pod::Pod;
+use crate::scenario::{ClassId, ROLLING, class_named};
+use crate::world::World;
+use crate::{clients, divergence, log};
+
+/// The pods that are to fail a write, one after the other: one of the serving pods, or all.
+pub(crate) fn choose_victims(cluster: &Cluster) -> Vec<String> {
+    let serving = cluster.members(ROLLING).filter(|pod| pod.is_serving());
+    let mut names: Vec<String> = serving.map(|pod| pod.name().into()).collect();
+    cluster.world.lock().rng.shuffle(&mut names);
+    if !cluster.once_in(3) {
+        names.truncate(1);
+    }
+    names
+}
+
+/// Proposes a command that fails in `victim`, with a client at another pod.
+pub(crate) fn inject(cluster: &mut Cluster, victim: &str) {
+    let find = |is_victim| {
+        let is_wanted = |pod: &Pod| pod.class() == ROLLING && (pod.name() == victim) == is_victim;
+        cluster.pods.iter().position(|pod| is_wanted(pod) && pod.is_serving())
+    };
+    let Some((failing, responding)) = find(true).zip(find(false)) else { return };
+    let command = Command { id: Some(format!("fails in {victim}")), ..Command::default() };
+    let position = log::append(&mut cluster.world.lock(), &NewEntry::Command(command));
+    if let Some(instance) = &mut cluster.pods[failing].application.container.lock().running {
+        instance.fails_at = Some(position);
+    }
+    clients::await_response(cluster, responding, position);
+}
+
+/// Lets the application in `pod` receive the command at `position` without applying it.
+pub(crate) fn fail(world: &mut World, pod: &str, instance: &mut Instance, position: Position) {
+    tracing::info!(%position, "the application fails a write");
+    world.count("failed writes");
+    let damage = &mut world.damage[ROLLING];
+    let id = damage.add_defect(pod, position);
+    damage.responses.entry((position, Bytes::new())).or_default().insert(id);
+    let defect = &mut damage.defects[id];
+    defect.is_failed_write = true;
+    if world.scenario.classes[ROLLING].idempotent {
+        // No comparison will find it, so it must not pass on a wrong result from the start.
+        defect.disputed_since = Some(simulation::now());
+    } else {
+        defect.wrong_digest_from = Some(position);
+    }
+    instance.applied.insert(position);
+    instance.defect = Some(id);
+}
+
+/// Notes which pods report their missing write.
+pub(crate) fn tick(cluster: &Cluster) {
+    for pod in cluster.members(ROLLING) {
+        let mut world = cluster.world.lock();
+        if pod.troubles().iter().any(|trouble| trouble.message.contains("succeeded in another pod")) {
+            world.count("ticks after a snapshot was withheld before the report of a missing write");
+        }
+        let damage = &mut world.damage[ROLLING];
+        if pod.reports(reason::WRITE_MISSING)
+            && let Some(&id) = damage.held.get(pod.name())
+        {
+            damage.defects[id].reported_at.get_or_insert_with(simulation::now);
+        }
+    }
+}
+
+/// Strikes a pod that reports a missing write with a fault that must not let it speak again.
+pub(crate) fn disturb(cluster: &mut Cluster) {
+    let is_reporting = |pod: &Pod| pod.reports(reason::WRITE_MISSING) && pod.is_serving();
+    let Some(index) = cluster.pods.iter().position(is_reporting) else { return };
+    if cluster.members(ROLLING).all(|pod| pod.reports(reason::WRITE_MISSING)) {
+        cluster.world.lock().count("classes in which every pod lacks a write");
+    }
+    let choice = cluster.world.lock().rng.u8(..5);
+    match choice {
+        0 => {
+            cluster.world.lock().count("sidecar restarts with a missing write");
+            cluster.kill_sidecar(index);
+        }
+        1 => {
+            cluster.world.lock().count("damaged journals with a missing write");
+            cluster.kill_sidecar(index);
+            cluster.pods[index].damage_journal();
+        }
+        2 => divergence::isolate(cluster, index),
+        _ => {}
+    }
+}
+
+/// The failed write whose outcome the sidecar in `pod` holds, unless a resync has chosen that state.
+fn failed_write<'a>(world: &'a World, class: ClassId, pod: &str) -> Option<&'a Defect> {
+    let damage = &world.damage[class];
+    let defect = &damage.defects[*damage.held.get(pod)?];
+    (defect.is_failed_write && !defect.is_adopted).then_some(defect)
+}
+
+/// No snapshot lacks the write, even if it was taken before the report.
+pub(crate) fn check_snapshot(world: &mut World, snapshot: &StoredSnapshot) {
+    let StoredSnapshot { agent, position, .. } = snapshot;
+    let Some(class) = class_named(&snapshot.class) else { return };
+    if failed_write(world, class, agent).is_some_and(|defect| defect.wrong_from <= *position) {
+        world.fail(&format!("{agent} stored the snapshot at position {position}, although it lacks a write"));
+    }
+}
+
+/// Checks the events that `pod` has decided to send at `time`.
+pub(crate) fn check_events(world: &mut World, class: ClassId, pod: &str, time: Duration) {
+    if failed_write(world, class, pod).and_then(|defect| defect.reported_at).is_some_and(|at| at < time) {
+        world.fail(&format!("{pod} sent an event, although it reports a missing write"));
+    }
+}
