@@ -66,6 +66,8 @@ struct Inner {
     probe: Probe,
     engine: watch::Sender<Option<Arc<Engine>>>,
     member: OnceLock<LocalMember>,
+    /// Why there is no member yet.
+    startup_trouble: watch::Sender<Option<Trouble>>,
     heartbeats: watch::Sender<Heartbeats>,
     was_ready: AtomicBool,
     cancel_waits: CancellationToken,
@@ -98,6 +100,7 @@ impl Agent {
             metrics,
             engine: watch::Sender::new(None),
             member: OnceLock::new(),
+            startup_trouble: watch::Sender::default(),
             heartbeats: watch::Sender::default(),
             was_ready: AtomicBool::new(false),
             cancel_waits: CancellationToken::new(),
@@ -150,6 +153,11 @@ impl Agent {
     /// Stores the local Raft member. It is opened once per process, so later calls are ignored.
     pub fn set_member(&self, member: LocalMember) {
         let _ = self.0.member.set(member);
+    }
+
+    /// Sets or clears why the local Raft member cannot be opened yet.
+    pub(crate) fn set_startup_trouble(&self, trouble: Option<Trouble>) {
+        self.0.startup_trouble.send_replace(trouble);
     }
 
     /// The local Raft member. `None` until it is opened, and with the Kafka backend.
@@ -387,7 +395,8 @@ impl Agent {
         let config_updates = self.0.config_updates.borrow().clone();
         let class = class(&config_updates, self.0.pod.class.as_deref());
         let progress = self.progress();
-        let group = self.member().and_then(LocalMember::wait_reason);
+        let group =
+            self.member().map_or_else(|| self.0.startup_trouble.borrow().clone(), LocalMember::wait_reason);
         let inputs = ReadinessInputs {
             phase: self.phase(),
             document: class.as_ref().map(drop).map_err(String::as_str),

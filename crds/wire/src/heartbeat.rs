@@ -367,6 +367,10 @@ pub mod reason {
     pub const CLOCK_SKEW: &str = "ClockSkew";
     /// A member of a group has lost entries that it acknowledged, as after a restore of its disk.
     pub const STALE_DISK: &str = "StaleDisk";
+    /// A member of a group has committed entries that the leader lacks, as after a restore of the other members' disks.
+    pub const LOG_CONFLICT: &str = "LogConflict";
+    /// Part of a member's Raft log fails its checksum, or is missing.
+    pub const LOG_DAMAGED: &str = "LogDamaged";
     /// The brokers reject requests.
     pub const KAFKA_REFUSES: &str = "KafkaRefuses";
     /// Redis is unreachable or rejects requests.

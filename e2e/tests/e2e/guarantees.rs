@@ -17,6 +17,7 @@ mod divergence;
 mod exactly_once;
 mod group;
 mod group_cut_off;
+mod group_damage;
 mod group_disk;
 mod group_kafka;
 mod group_loss;

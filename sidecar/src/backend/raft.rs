@@ -18,7 +18,7 @@
 //! | `transport` | Raft RPCs |
 //! | `peers` | HTTP/2 over mutual TLS, and certificate renewal |
 //! | `membership` | Membership changes, and static groups without an operator |
-//! | `recovery` | Recovery from quorum loss, and from a stale disk |
+//! | `recovery` | Recovery from quorum loss, and from a stale, damaged or conflicting store |
 //! | `compaction` | Purging the log behind snapshots, and copying them between members without S3 |
 //! | `archive` | The log's copy in S3: uploads, the seal and restoring |
 //! | `read_only` | A log for exports, over the archive or a stopped member's disk |
@@ -26,6 +26,7 @@
 //! | `heartbeat` | Agent heartbeats, collected at the leader |
 //! | `commit_check`, `peer_health`, `slow_leader` | Finding a member that is cut off, or whose disk hangs or is slow |
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -81,14 +82,16 @@ use reader::GroupReader;
 use recovery::fence::Fence;
 use recovery::isolation::IsolationTimer;
 use recovery::rejoin::Rejoin;
+use recovery::repair::{self, Repair};
+use recovery::{conflict, startup};
 use sequencer::Sequencer;
 use storage::disk::Disk;
-use storage::stale::Marker;
 use storage::state_machine::{Raft, SnapshotBound, StateMachine};
 use transport::addresses::{AddressBook, ResolvingTransport};
 use transport::handler::RpcHandler;
 use transport::network::Network;
 use transport::prefix::PrefixTransport;
+use transport::refusals::{LogFault, RefusalTracker};
 use transport::reversion::ReversionGuard;
 use transport::rpc::{self, RaftTransport, RpcEnvelope, RpcResponse};
 use types::{LogId, Member, MemberId};
@@ -128,8 +131,11 @@ pub struct RaftLog {
     handler: RpcHandler,
     isolation: IsolationTimer,
     reversions: Arc<ReversionGuard>,
+    refusals: Arc<RefusalTracker>,
     fence: Arc<Fence>,
-    /// Canceled once the process must restart to set a stale store aside.
+    /// The member's data directory.
+    folder: PathBuf,
+    /// Canceled once the process must restart to set a stale or damaged store aside.
     replaceable: CancellationToken,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -153,11 +159,11 @@ impl RaftLog {
             config::openraft(election_timeout, heartbeat_interval).map_err(|why| unusable(&why))?;
         let genesis =
             disk.genesis().cloned().ok_or_else(|| unusable(&"this disk is not assigned to a group"))?;
-        let marker = Marker::read(disk.folder(), &genesis, disk.last());
-        let marker = marker.map_err(|error| unusable(&format!("read the marker of a stale log: {error}")))?;
-        let fence = Arc::new(Fence::new(marker.map(|marker| marker.lost)));
-        config.enable_elect = !fence.is_fenced();
-        let reversions = Arc::new(ReversionGuard::new(transport));
+        let fence = startup::restore_findings(disk, &genesis).await;
+        let fence = Arc::new(fence.map_err(|error| unusable(&format!("read the log's markers: {error}")))?);
+        config.enable_elect = fence.refusal().is_none();
+        let refusals = Arc::new(RefusalTracker::new(transport));
+        let reversions = Arc::new(ReversionGuard::new(refusals.clone()));
         let addresses = AddressBook::default();
         let freeze = disk.freeze_state().clone();
         let transport: Arc<dyn RaftTransport> = Arc::new(ResolvingTransport {
@@ -176,6 +182,9 @@ impl RaftLog {
         };
         let machine = StateMachine::new(store.clone(), snapshot_bound.clone());
         let raft = Raft::new(disk.id(), Arc::new(config), network, store.clone(), machine).await;
+        if let Err(error) = &raft {
+            repair::record_failure(disk.folder(), &error.to_string()).await;
+        }
         let raft = raft.map_err(|error| unusable(&error))?;
         let members = raft.server_metrics();
         addresses.set_lookup(move |id| members.borrow_watched().membership_config.get_node(&id).cloned());
@@ -196,8 +205,8 @@ impl RaftLog {
             mirrored: MirrorStatus::default(),
             holders: SnapshotHolders::default(),
         };
-        let this = Self::run(node, settings, reversions, fence);
-        this.spawn_rejoin(disk);
+        let this = Self::run(node, settings, reversions, refusals, fence, disk.folder().to_owned());
+        this.spawn_recovery();
         let count_elections = disk.metrics().clone().count(this.node.raft.clone());
         let stopped = this.stop.clone();
         this.tasks.spawn(erase(async move {
@@ -209,21 +218,33 @@ impl RaftLog {
         Ok(this)
     }
 
-    fn spawn_rejoin(&self, disk: &Disk) {
-        let rejoin =
-            Rejoin { node: self.node.clone(), fence: self.fence.clone(), folder: disk.folder().to_owned() };
-        let replaceable = self.replaceable.clone();
-        let stop = self.stop.clone();
+    /// Starts the tasks that deal with a stale, damaged or conflicting store.
+    fn spawn_recovery(&self) {
+        let Self { node, fence, folder, replaceable, stop, .. } = self.clone();
+        let rejoin = Rejoin { node: node.clone(), fence: fence.clone(), folder: folder.clone() };
+        let repair = Repair { node: node.clone(), fence: fence.clone(), folder: folder.clone() };
         self.tasks.spawn(erase(async move {
-            let rejoining = async {
-                rejoin.run().await;
+            let replacing = async {
+                tokio::select! {
+                    () = rejoin.run() => {}
+                    () = repair.run() => {}
+                }
                 replaceable.cancel();
             };
-            stop.run_until_cancelled(async { tokio::join!(rejoining, rejoin.reclaim_space()) }).await;
+            let stopping = conflict::stop_on_conflict(&node, &fence, &folder);
+            stop.run_until_cancelled(async { tokio::join!(replacing, stopping, rejoin.reclaim_space()) })
+                .await;
         }));
     }
 
-    fn run(node: RaftNode, settings: Settings, reversions: Arc<ReversionGuard>, fence: Arc<Fence>) -> Self {
+    fn run(
+        node: RaftNode,
+        settings: Settings,
+        reversions: Arc<ReversionGuard>,
+        refusals: Arc<RefusalTracker>,
+        fence: Arc<Fence>,
+        folder: PathBuf,
+    ) -> Self {
         let node = Arc::new(node);
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
@@ -256,7 +277,9 @@ impl RaftLog {
             handler,
             isolation,
             reversions,
+            refusals,
             fence,
+            folder,
             replaceable,
             tasks,
             stop,
@@ -417,7 +440,7 @@ impl RaftLog {
                 }
             }
         };
-        tokio::select! {
+        let why = tokio::select! {
             biased;
             failed = store.wait_for(Option::is_some) => {
                 failed
@@ -427,9 +450,33 @@ impl RaftLog {
             }
             stopped = stopped => stopped,
             () = self.replaceable.cancelled() => {
-                "its disk is stale, so the next start sets the log aside and joins as a new member".into()
+                "its log is stale or damaged, so the next start sets it aside and joins as a new member".into()
             }
+        };
+        repair::record_failure(&self.folder, &why).await;
+        why
+    }
+
+    /// Whether the member has stopped, because a leader lacks entries that are committed here.
+    pub(crate) fn has_conflict(&self) -> bool {
+        self.fence.has_conflict()
+    }
+
+    /// Waits until [`Self::has_conflict`] holds.
+    pub(crate) async fn conflict_found(&self) {
+        self.fence.conflict_found().await;
+    }
+
+    /// Everything that the member's own log holds, if it has stopped at a conflict.
+    pub(crate) fn conflicting_log(&self) -> Option<Arc<dyn Log>> {
+        self.has_conflict().then(|| Arc::new(stopped::of_frozen(&self.node.store, &self.node.genesis)) as _)
+    }
+
+    fn check_conflict(&self) -> Result<(), Error> {
+        if self.has_conflict() {
+            return Err(Error::Unreachable(LogFault::Conflict.refusal().into()));
         }
+        Ok(())
     }
 
     /// Shuts down the member. In-flight appends may or may not be committed.
@@ -462,6 +509,9 @@ impl RaftLog {
         let id = read.first().map(|entry| entry.log_id);
         let raft = &self.node.raft;
         if self.node.store.snapshot().is_none_or(|snapshot| snapshot.last_log_id < id) {
+            if let Some(cause) = self.node.store.damage() {
+                return Err(Error::Invalid(format!("the log is damaged: {cause}")));
+            }
             self.node.upto.set(id);
             raft.trigger().snapshot().await.map_err(stopped)?;
             let mut metrics = raft.metrics();
@@ -483,6 +533,7 @@ impl RaftLog {
 #[async_trait]
 impl Log for RaftLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
+        self.check_conflict()?;
         let record = match entry {
             NewEntry::Command(command) => codec::encode_command(command).map_err(Error::TooLarge)?,
             NewEntry::Control(_) => codec::encode_record(&entry.record()?),
@@ -518,6 +569,7 @@ impl Log for RaftLog {
     }
 
     async fn head(&self) -> Result<Position, Error> {
+        self.check_conflict()?;
         Ok(self.node.position(self.head.next().await?))
     }
 
@@ -539,6 +591,7 @@ impl Log for RaftLog {
     }
 
     async fn trim(&self, before: Position) -> Result<(), Error> {
+        self.check_conflict()?;
         let index = self.node.index(before);
         if index > *self.node.store.readable().borrow() {
             return Err(Error::Invalid(format!(

@@ -13,6 +13,7 @@ use super::fuzz::{export_with_entries, export_with_files, with_state};
 use super::seed::{seed_from_files, seed_from_requests};
 use crate::snapshot::manifest::AppState;
 
+mod conflict;
 pub(crate) mod engine;
 mod handovers;
 mod origins;

@@ -64,6 +64,11 @@ impl Values {
         self.last.position
     }
 
+    /// Whether `stored` is the last entry that the snapshot includes.
+    pub(crate) fn ends_at(&self, stored: &StoredEntry) -> bool {
+        stored.entry.position == self.last.position && stored.mark.hash == self.last.mark.hash
+    }
+
     /// The state from which an agent of `class` decides the entries after the snapshot.
     pub(crate) fn log_state(&self, class: &str) -> LogState {
         let settings = ActiveSettings::new(self.settings.clone(), class);

@@ -132,6 +132,9 @@ fn supported(request: &Request) -> Result<(), Problem> {
 
 impl Proxy {
     async fn route(&self, mut request: Request) -> Result<Response, Problem> {
+        if let Some(conflict) = self.agent.member().and_then(|member| member.conflict()) {
+            return Err(Problem::from_trouble(&conflict));
+        }
         if let Some(header) = request.headers_mut().remove(relayed::HEADER) {
             Box::pin(relayed::admit(&self.agent, header, &mut request)).await?;
         }

@@ -1,6 +1,8 @@
 //! Operator-driven group formation. A group is initialized once, then grown and repaired one step at a time,
 //! and only the operator's certificate is authorized to do so.
 mod archive;
+mod conflict;
+mod damage;
 mod issued_certificates;
 mod large_log;
 mod recovery;

@@ -2,6 +2,8 @@
 
 mod barrier;
 mod catch_up;
+mod conflict;
+mod damage;
 mod disk_watermark;
 mod faults;
 mod fsync;

@@ -2,7 +2,7 @@
 
 mod batches;
 mod boot_id;
-mod counter;
+pub(crate) mod counter;
 mod damage;
 mod kills;
 mod outcomes;

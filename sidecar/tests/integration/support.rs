@@ -7,6 +7,7 @@ pub(crate) mod batching;
 pub(crate) mod client;
 pub(crate) mod corpus;
 pub(crate) mod cpu;
+pub(crate) mod damage;
 pub(crate) mod exports;
 pub(crate) mod insecure_client;
 pub(crate) mod issuer;

@@ -89,6 +89,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::divergence::", "connects to the application's own port"),
     ("guarantees::exactly_once::", "kills container processes"),
     ("guarantees::group_cut_off::", "drops a pod's packets"),
+    ("guarantees::group_damage::", "damages a file on a node"),
     ("guarantees::group_disk::", "freezes a node's disk"),
     ("guarantees::group_kafka::", "kills container processes"),
     ("guarantees::group_loss::", "stops container processes and opens volumes on the nodes"),

@@ -72,7 +72,7 @@ async fn produce(
         Source::Engine(name) => {
             let engine = Box::pin(cluster::Engine::find(target, &name)).await?;
             request.spec = Some(portable::spec(engine.object()));
-            Box::pin(engine.export(request)).await?.copy_to(out).await
+            Box::pin(engine.export(request, options.pod.as_deref())).await?.copy_to(out).await
         }
         Source::Bucket(name, mut s3) => {
             let namespace = target.namespace().context("--bucket needs the engine's namespace. Pass -n.")?;

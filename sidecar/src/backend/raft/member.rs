@@ -23,8 +23,8 @@ use crate::backend::raft::types::Member;
 use crate::log::Error;
 
 mod error;
-mod health;
-mod report;
+pub(crate) mod health;
+pub(crate) mod report;
 pub mod routes;
 
 use crate::backend::raft::recovery::restore::RestoreRequests;

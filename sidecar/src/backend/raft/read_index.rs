@@ -18,6 +18,7 @@ use crate::util::shared_request;
 
 mod quorum;
 
+pub(super) use quorum::is_quorum;
 use quorum::{QUORUM_TIMEOUT, QuorumCheck, Term};
 
 #[doc(hidden)]

@@ -14,11 +14,15 @@ use super::storage::genesis::Genesis;
 use super::storage::log_store::{self, OfflineStore};
 use super::types::{Member, MemberId};
 
+pub(crate) mod conflict;
 pub(crate) mod fence;
 pub mod freeze;
 pub mod isolation;
+mod leader_check;
 pub(crate) mod rejoin;
+pub(crate) mod repair;
 pub mod restore;
+pub(crate) mod startup;
 
 #[doc(hidden)]
 pub use crate::compat::backend_names::in_recovery::*;
@@ -67,6 +71,14 @@ pub fn write_step(folder: &Path, step: &RecoveryStep) -> io::Result<()> {
     sync(folder)
 }
 
+/// Removes the recovery record, if there is one.
+pub(crate) fn clear_step(folder: &Path) -> io::Result<()> {
+    match fs::remove_file(folder.join(FILE_NAME)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync(folder)),
+    }
+}
+
 /// Carries out the recorded step at startup. Returns whether the member is frozen.
 ///
 /// # Errors
@@ -98,7 +110,7 @@ pub fn run_pending(folder: &Path, new_id: impl FnOnce() -> MemberId) -> Result<b
             log_store::restore(folder)?;
         }
     }
-    fs::remove_file(folder.join(FILE_NAME)).and_then(|()| sync(folder)).map_err(failed)?;
+    clear_step(folder).map_err(failed)?;
     Ok(false)
 }
 

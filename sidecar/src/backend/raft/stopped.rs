@@ -1,4 +1,4 @@
-//! Reads the log on the disk of a member that is not running.
+//! Reads the log on the disk of a member that is not running, or that has stopped at a conflict.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 
 use super::read_only::{Chunks, Entries, ReadOnlyLog};
-use super::storage::log_store::{self, OfflineStore};
+use super::storage::genesis::Genesis;
+use super::storage::log_store::{self, OfflineStore, Store};
+use super::storage::prefix::Checkpoint;
 use super::types::LogId;
 use crate::log::Error;
 use crate::util::task::spawn_blocking;
@@ -32,6 +34,35 @@ pub(crate) fn open(state: &Path) -> Result<Option<(LogId, ReadOnlyLog)>, log_sto
     let end = last.index() + 1;
     let entries = StoredEntries { store: Arc::new(store), end };
     Ok(Some((last, ReadOnlyLog::new(genesis, checkpoints, end, Box::new(entries)))))
+}
+
+/// Reads the store of a frozen member. That includes the last entries, which may have been acknowledged although the member
+/// had not yet stored their commit.
+pub(super) fn of_frozen(store: &Store, genesis: &Genesis) -> ReadOnlyLog {
+    let start = store
+        .purged_prefix()
+        .map(|(last, prefix)| Checkpoint { next: last.index() + 1, topics: prefix.topics });
+    let end = store.next();
+    let entries = FrozenEntries { store: store.clone(), end };
+    ReadOnlyLog::new(genesis.clone(), vec![start.unwrap_or_default()], end, Box::new(entries))
+}
+
+#[derive(Clone, Debug)]
+struct FrozenEntries {
+    store: Store,
+    end: u64,
+}
+
+impl Entries for FrozenEntries {
+    fn chunks(&self, from: u64) -> Chunks {
+        let chunks = stream::try_unfold((self.clone(), from), |(entries, next)| async move {
+            let read = entries.store.read(next..entries.end, CHUNK_BYTES).await;
+            let chunk = read.map_err(|error| Error::Invalid(error.to_string()))?;
+            let next = next + chunk.len() as u64;
+            Ok::<_, Error>(Some((chunk, (entries, next))))
+        });
+        chunks.boxed()
+    }
 }
 
 #[derive(Clone, Debug)]

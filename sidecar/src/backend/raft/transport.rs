@@ -10,5 +10,6 @@ pub mod network;
 pub mod piggyback;
 mod pipeline;
 pub(crate) mod prefix;
+pub(crate) mod refusals;
 pub(crate) mod reversion;
 pub mod rpc;

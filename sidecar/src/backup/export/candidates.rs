@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 use decree_wire::position::Position;
 
 use super::late_events;
-use super::reader::{EntryReader, is_readable};
+use super::reader::{EntryReader, ExportReader, is_readable};
 use super::request::{Point, is_within};
-use super::source::Source;
+use super::source::{Agents, Source};
 use crate::backup::error::Error;
 use crate::protocol::revisions::Revisions;
 use crate::protocol::snapshot_key::SnapshotKey;
@@ -120,6 +120,7 @@ impl<'a> Candidates<'a> {
                 && let Some(values) = read_values(self.source, manifest).await?
                 && fits(values.log_time)
                 && self.is_continued(manifest).await?
+                && !self.is_of_other_log(&values).await?
             {
                 let last = manifest.needed_until();
                 if last == position || self.reaches(last).await? {
@@ -137,6 +138,18 @@ impl<'a> Candidates<'a> {
 
     async fn is_continued(&self, manifest: &Manifest) -> Result<bool, Error> {
         Ok(self.catalog.is_sound(manifest) && is_readable(&*self.source.log, manifest.first_read()).await?)
+    }
+
+    /// Whether the snapshot ends at an entry that the exported log does not have. A member trims only behind its own.
+    async fn is_of_other_log(&self, values: &Values) -> Result<bool, Error> {
+        let log = &self.source.log;
+        if !matches!(self.source.agents, Agents::Conflicting)
+            || !is_readable(&**log, values.position()).await?
+        {
+            return Ok(false);
+        }
+        let entries = ExportReader::open(log, values.position()).await?.read(self.head).await?;
+        Ok(!entries.first().is_some_and(|entry| values.ends_at(entry)))
     }
 
     /// Whether the export has an entry at `position` or later. It cannot end before a trimmed one.

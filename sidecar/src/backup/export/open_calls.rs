@@ -222,7 +222,7 @@ impl OpenCalls {
                 self.own_handlers = replica.calling_handlers();
                 (reached, self.deadline.is_some_and(|deadline| Instant::now() >= deadline))
             }
-            Agents::Unknown | Agents::Stopped => ((None, false), true),
+            Agents::Unknown | Agents::Stopped | Agents::Conflicting => ((None, false), true),
         };
         self.sample = Some(Sample { time: now_ms(), own, head: self.source.head().await?, is_final });
         Ok(())

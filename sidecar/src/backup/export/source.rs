@@ -38,6 +38,8 @@ pub(crate) enum Agents {
     /// They may, but not to this copy of the log.
     Unknown,
     Stopped,
+    /// They continue another log with the same positions, and may have stored its snapshots beside those of this one.
+    Conflicting,
 }
 
 /// The replica of the agent that exports.

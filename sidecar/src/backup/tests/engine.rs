@@ -119,11 +119,20 @@ impl Engine {
 
     /// The same for the origin of the handover at `origin_of`, if given.
     pub(super) async fn store_snapshot(&self, position: Position, origin_of: Option<Position>) -> String {
+        self.store_snapshot_ending_at(&self.read(position).await, origin_of).await
+    }
+
+    pub(super) async fn store_snapshot_ending_at(
+        &self,
+        entry: &StoredEntry,
+        origin_of: Option<Position>,
+    ) -> String {
+        let position = entry.entry.position;
         let store = self.snapshots.store().unwrap();
         let staging = self.area.create().unwrap();
         let log = self.log.incarnation().await.unwrap();
         let id = SnapshotId { origin_of, ..SnapshotId::new(self.class.into(), log.clone(), position) };
-        let mut content = Values::initial(&self.read(position).await, self.settings.clone());
+        let mut content = Values::initial(entry, self.settings.clone());
         content.subscriptions = self.follow(Ledger::default(), 0..position.next().0).await;
         let last = Place { log: log.clone(), position: Position(self.log.head().await.unwrap().0 - 1) };
         let events = LoggedEvents {
@@ -161,6 +170,15 @@ impl Engine {
     }
 
     pub(crate) async fn export(&self, since: Option<Point>, until: Option<Point>) -> Result<Vec<u8>, Error> {
+        self.export_with(Agents::Stopped, since, until).await
+    }
+
+    pub(super) async fn export_with(
+        &self,
+        agents: Agents,
+        since: Option<Point>,
+        until: Option<Point>,
+    ) -> Result<Vec<u8>, Error> {
         let source = Source {
             engine: self.settings.engine.clone(),
             log: Arc::clone(&self.log),
@@ -168,7 +186,7 @@ impl Engine {
             skips: Default::default(),
             unaffected: Default::default(),
             accepted_replay: None,
-            agents: Agents::Stopped,
+            agents,
         };
         let request = Request { since, until, ..Request::default() };
         let export = Box::pin(Export::plan(source, request)).await?;

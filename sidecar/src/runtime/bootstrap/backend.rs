@@ -31,7 +31,7 @@ pub enum Error {
     /// The static membership does not list this pod.
     #[error(
         "pod {0} is not listed in group.fixed.members of the sidecar configuration; add it there or \
-         correct the pod name"
+         correct the pod name. To replace members, list the old and the new ones together until the new ones vote"
     )]
     Stranger(String),
     /// The process must restart to enter the group's next epoch.

@@ -31,26 +31,23 @@ use crate::backend::raft::membership::static_group::GroupFormation;
 use crate::backend::raft::peers::client::PeerClient;
 use crate::backend::raft::peers::rejection::Refusals;
 use crate::backend::raft::peers::{Target, caller, server};
-use crate::backend::raft::stopped::RAFT_DIR;
-use crate::backend::raft::storage::disk::Disk;
-use crate::backend::raft::storage::stale;
 use crate::backend::raft::storage::watermark::VolumeLimit;
 use crate::backend::raft::transport::http::{PeerTransport, RpcService, router};
 use crate::backend::raft::transport::rpc::{self, RpcEnvelope, RpcResponse};
 use crate::backend::raft::types::Member;
 use crate::backend::raft::{self, RaftLog, Settings, archive};
 use crate::config::Locations;
-use crate::util::task::spawn_blocking;
-use crate::{log, replica};
 use certificates::Certificates;
 use genesis::wait_for_group;
 
 mod certificates;
 mod compaction;
+mod disk;
 mod genesis;
 mod health;
 #[cfg(feature = "kafka")]
 mod mirror;
+mod quarantine;
 #[cfg(feature = "kafka")]
 mod restore;
 #[cfg(not(feature = "kafka"))]
@@ -74,8 +71,7 @@ pub(super) async fn open(
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Result<Option<OpenBackend>, Error> {
-    set_stale_state_aside(locations).await?;
-    let disk = Disk::open(locations.state.join(RAFT_DIR), agent.metrics().raft().clone()).await?;
+    let Some(disk) = disk::open(agent, locations, &stop).await? else { return Ok(None) };
     let limit =
         locations.effective_state_limit().map(|bytes| VolumeLimit { folder: locations.state.clone(), bytes });
     let member = LocalMember::new(agent.pod().name.clone(), disk.with_limit(limit));
@@ -171,6 +167,8 @@ pub(super) async fn open(
             tokio::select! {
                 biased;
                 () = member_stopped.cancelled() => {}
+                // Nothing may purge the log, or mix its snapshots with those of the other members.
+                () = mirror_log.conflict_found() => {}
                 () = run_mirror(agent, &mirror_log, genesis) => {}
                 () = compacting => {}
                 () = comparing_clocks => {}
@@ -185,17 +183,6 @@ pub(super) async fn open(
         tokio::try_join!(background, running).map(|((), ())| ())
     });
     Ok(Some(OpenBackend { log: Arc::new(log), keep }))
-}
-
-/// Sets a stale Raft store aside, if the previous process found it replaceable. The replica's journal is as old as that
-/// store, and the application may hold later commands, so it is rebuilt too.
-async fn set_stale_state_aside(locations: &Locations) -> Result<(), log::Error> {
-    let state = locations.state.clone();
-    let work = spawn_blocking(move || {
-        stale::set_aside(&state.join(RAFT_DIR), || replica::invalidate_journals(&state))
-    });
-    let result = work.await.unwrap_or_else(|error| Err(error.into()));
-    result.map_err(|error| log::Error::Invalid(format!("set the stale log aside: {error}")))
 }
 
 /// Runs the member until `stop` is canceled and its vote is no longer needed, or until it fails.
@@ -280,7 +267,8 @@ impl RpcService for MemberAdapter {
 
 impl LeaderLookup for MemberAdapter {
     fn leader(&self) -> Option<Leader> {
-        let log = self.0.log()?;
+        // The operator would compare a conflicting member's digest, and could evict its pod.
+        let log = self.0.log().filter(|log| !log.has_conflict())?;
         let view = log.view();
         let leader = view.leader?;
         if leader == view.id {

@@ -60,6 +60,10 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
 async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result<Export, Error> {
     let snapshots = &agent.features().snapshots;
     let local = agent.member().and_then(|member| member.log());
+    if let Some(log) = local.and_then(|local| local.conflicting_log()) {
+        // The archive continues with the other members' entries.
+        return Box::pin(Export::plan(Source { log, agents: Agents::Conflicting, ..source }, request)).await;
+    }
     let first = agent.features().extensions().import.first_position.filter(|first| *first > Position(0));
     let is_importing = first.is_some() && agent.progress().and_then(|progress| progress.position) <= first;
     let stores = if is_importing { None } else { local.zip(snapshots.s3()) };

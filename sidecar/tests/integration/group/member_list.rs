@@ -91,6 +91,27 @@ fn a_replaced_name_is_reported_until_all_lists_agree_and_is_then_removed() {
 }
 
 #[test]
+fn a_list_that_replaces_all_voters_is_refused_until_it_keeps_one() {
+    let mut members = Members::new(2);
+    set_list(&members, &[0], &[0]);
+    members.all[0].start();
+    until("the first member votes", || members.voters() == 1);
+    set_list(&members, &[0], &[1]);
+    let report = until_some("the report", || members.all[0].trouble("MembersRefused"));
+    assert!(report.contains("empty group"), "{report}");
+    members.all[0].commit("first", "first");
+    assert!(members.all[0].trouble("VotersUnlisted").is_none(), "the previous list is in use");
+
+    set_list(&members, &[0], &[0, 1]);
+    members.all[1].start();
+    until("both vote", || members.voters() == 2);
+    set_list(&members, &[0, 1], &[1]);
+    until_some("the list is in use", || members.all[0].trouble("VotersUnlisted"));
+    assert_eq!(members.all[0].trouble("MembersRefused"), None);
+    members.until_applied(&["first"]);
+}
+
+#[test]
 fn a_certificate_that_expires_soon_is_reported_until_it_is_replaced() {
     const YEAR_2120: f64 = 4_733_510_400.0;
     let members = Members::new(1);

@@ -38,7 +38,13 @@ impl Engine {
         &self.object
     }
 
-    pub(crate) async fn export(&self, mut request: Request) -> Result<Download> {
+    /// Reads through `pod`, or else through the furthest agent.
+    pub(crate) async fn export(&self, mut request: Request, pod: Option<&str>) -> Result<Download> {
+        if let Some(pod) = pod {
+            let agents = agents::list(&self.cluster, &self.object).await?;
+            let names: Vec<_> = agents.iter().map(|agent| agent.name.as_str()).collect();
+            ensure!(names.contains(&pod), "there is no agent {pod}. Choose one of: {}", names.join(", "));
+        }
         // Later writes do not matter to an earlier point.
         if request.until.is_none() && is_becoming_read_only(&self.object) {
             Box::pin(self.wait_until_read_only()).await?;
@@ -48,7 +54,8 @@ impl Engine {
         }
         let attempt = async || {
             let agents = agents::list(&self.cluster, &self.object).await?;
-            let (agent, _) = agents::furthest(agents.iter())?;
+            let eligible = agents.iter().filter(|agent| pod.is_none_or(|pod| agent.name == pod));
+            let (agent, _) = agents::furthest(eligible)?;
             let download =
                 agents::connect(&self.cluster, &agent.pod, &agent.status).await?.export(&request).await;
             download.with_context(|| format!("pod {}", agent.name))

@@ -54,6 +54,9 @@ pub(crate) struct Options {
     /// after a handover. See docs/how-to/backup.md#restore-after-a-handover.
     #[arg(long, value_name = "POSITION|TIME|earliest", value_parser = start, conflicts_with_all = SEEDS)]
     pub(super) since: Option<Point>,
+    /// Read through this pod, such as one that reports LogConflict
+    #[arg(long, conflicts_with = "bucket", conflicts_with_all = LOCAL_SOURCES)]
+    pub(super) pod: Option<String>,
     /// Export from the state directory of a running or stopped `decree dev`
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,

@@ -17,7 +17,7 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 32] = [
+const FEATURE_TROUBLES: [&str; 34] = [
     reason::APPLICATION_USES_TLS,
     reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
@@ -50,6 +50,8 @@ const FEATURE_TROUBLES: [&str; 32] = [
     reason::LOG_TIME_AHEAD,
     reason::CLOCK_SKEW,
     reason::STALE_DISK,
+    reason::LOG_CONFLICT,
+    reason::LOG_DAMAGED,
 ];
 
 /// The status fields and warnings derived from an engine's agents.

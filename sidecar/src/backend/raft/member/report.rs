@@ -12,27 +12,40 @@ use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::view::{MemberProgress, View};
 use crate::backend::raft::{Settings, types};
 
-/// Returns the local member's current status.
-pub(super) fn status(member: &LocalMember) -> Member {
-    let last = member.disk().last();
-    let unopened = Member {
+/// The status of a member with an empty disk.
+pub(crate) fn blank(id: types::MemberId, pod: String) -> Member {
+    Member {
         level: PROTOCOL_LEVEL,
-        id: member.id(),
-        pod: member.pod().to_owned(),
-        genesis: member.genesis().and_then(Genesis::to_wire),
+        id: MemberId(id),
+        pod,
+        genesis: None,
         role: Role::Outside,
         term: 0,
         leader: None,
-        last: last.map(|last| last.index()),
-        last_term: last.map(|last| last.committed_leader_id().term),
-        held: member.disk().freeze_state().is_frozen(),
-        restores: member.restore_requests().restoring(),
-        let_go: Some(member.is_released()),
+        last: None,
+        last_term: None,
+        held: false,
+        restores: None,
+        let_go: Some(false),
         timings: None,
         places: BTreeMap::new(),
         committed: None,
         membership: None,
         leads: None,
+    }
+}
+
+/// Returns the local member's current status.
+pub(super) fn status(member: &LocalMember) -> Member {
+    let last = member.disk().last();
+    let unopened = Member {
+        genesis: member.genesis().and_then(Genesis::to_wire),
+        last: last.map(|last| last.index()),
+        last_term: last.map(|last| last.committed_leader_id().term),
+        held: member.disk().freeze_state().is_frozen(),
+        restores: member.restore_requests().restoring(),
+        let_go: Some(member.is_released()),
+        ..blank(member.disk().id(), member.pod().to_owned())
     };
     let Some(log) = member.log() else { return unopened };
     let view = log.view();

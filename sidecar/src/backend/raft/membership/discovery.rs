@@ -27,6 +27,8 @@ struct StatusResponse {
     has_state: bool,
     #[serde(rename = "stale", default)]
     is_stale: bool,
+    #[serde(rename = "conflict", default)]
+    has_conflict: bool,
     list: Option<u64>,
     time: Option<i64>,
 }
@@ -42,8 +44,9 @@ pub(crate) struct PeerTime {
 /// Queries a member's status. Returns `None` if it does not respond.
 pub(crate) async fn query(peers: &PeerClient, target: &Target) -> Option<PeerStatus> {
     let response = peers.call(target, PATH, Bytes::new(), RPC_TIMEOUT).await.ok()?;
-    let StatusResponse { id, has_state, is_stale, list, .. } = serde_json::from_slice(&response).ok()?;
-    Some(PeerStatus { id, has_state, is_stale, list })
+    let StatusResponse { id, has_state, is_stale, has_conflict, list, .. } =
+        serde_json::from_slice(&response).ok()?;
+    Some(PeerStatus { id, has_state, is_stale, has_conflict, list })
 }
 
 /// Queries a member's clock. Returns `None` if it does not respond.
@@ -67,6 +70,7 @@ pub(crate) fn local_status(member: &LocalMember) -> PeerStatus {
         id: member.disk().id(),
         has_state: member.disk().has_state(),
         is_stale: member.is_stale(),
+        has_conflict: member.conflict().is_some(),
         list: member.roster().map(|roster| roster.list),
     }
 }
@@ -74,8 +78,8 @@ pub(crate) fn local_status(member: &LocalMember) -> PeerStatus {
 /// The route that serves the status RPC.
 pub(crate) fn router(member: LocalMember) -> Router {
     let respond = |State(member): State<LocalMember>| async move {
-        let PeerStatus { id, has_state, is_stale, list } = local_status(&member);
-        Json(StatusResponse { id, has_state, is_stale, list, time: Some(now_ms()) })
+        let PeerStatus { id, has_state, is_stale, has_conflict, list } = local_status(&member);
+        Json(StatusResponse { id, has_state, is_stale, has_conflict, list, time: Some(now_ms()) })
     };
     Router::new().route(PATH, post(respond)).with_state(member)
 }

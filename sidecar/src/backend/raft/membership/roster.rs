@@ -23,11 +23,19 @@ pub(crate) struct Roster {
     pub(crate) unlisted: BTreeSet<String>,
     /// The pods that are members, are not listed, and do not respond.
     pub(super) stopped: BTreeSet<String>,
+    /// The configured list replaces all voters at once, so the previous one stays in use.
+    pub(super) is_list_refused: bool,
 }
 
 impl Roster {
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = Vec::new();
+        if self.is_list_refused {
+            let message = "group.fixed.members names none of the group's voters, so the previous list stays in use. Members \
+                           that start with that list form an empty group: stop them, and empty their state directories. \
+                           Then list the old and the new members together, and remove the old ones once the new ones vote.";
+            troubles.push(Trouble { reason: "MembersRefused".into(), message: message.into() });
+        }
         if !self.missing.is_empty() {
             let message = format!(
                 "The group tolerates fewer failures: {}. Start each missing member, or correct group.fixed.members.",
@@ -82,6 +90,7 @@ impl RosterTracker {
             missing: missing.iter().map(|pod| format!("{pod} {}", absent[pod])).collect(),
             unlisted: self.unlisted.lasting(voters.map(|member| &member.agent)),
             stopped: self.stopped.lasting(silent.map(|member| &member.agent)),
+            is_list_refused: false,
         }
     }
 
@@ -97,6 +106,7 @@ fn absence(listed: &FixedMember, facts: &Facts) -> Option<String> {
         return Some(format!("does not respond at {}", listed.address));
     };
     match facts.members.get(&status.id) {
+        _ if status.has_conflict => Some("has a log that conflicts with the leader's".into()),
         _ if status.is_stale => Some("was restored from an older disk".into()),
         Some(member) if member.agent != listed.pod => {
             Some(format!("has the state directory of {}, and needs an empty one", member.agent))

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::discovery;
-use super::roster::RosterTracker;
-use super::static_plan::{Facts, Member, PeerStatus, Step, step};
+use super::roster::{Roster, RosterTracker};
+use super::static_plan::{Facts, Member, PeerStatus, Step, replaces_all_voters, step};
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::membership::{Change, MAX_PROMOTION_LAG};
 use crate::backend::raft::peers::Target;
@@ -45,12 +45,8 @@ impl GroupFormation {
             let mut has_settings = false;
             let mut tracker = RosterTracker::default();
             loop {
-                if let Some(current) =
-                    configured().filter(|current| current.incarnation == self.fixed.incarnation)
-                {
-                    self.fixed.members = current.members;
-                }
-                if self.reconcile(&mut tracker, &mut has_settings).await {
+                let is_list_refused = configured().is_some_and(|current| !self.follow_list(current));
+                if self.reconcile(&mut tracker, &mut has_settings, is_list_refused).await {
                     let interval =
                         if tracker.is_complete() { FOLLOWER_POLL_INTERVAL } else { INCOMPLETE_POLL_INTERVAL };
                     let _ = timeout(interval, self.log.wait_for_leadership()).await;
@@ -66,11 +62,31 @@ impl GroupFormation {
         }
     }
 
+    /// Adopts the configured list of members. Returns `false` if it is refused.
+    fn follow_list(&mut self, current: Fixed) -> bool {
+        if current.incarnation != self.fixed.incarnation || current.members == self.fixed.members {
+            return true;
+        }
+        let members = self.log.view().members;
+        let voters = members.iter().filter(|progress| progress.voter);
+        let voters: Vec<_> = voters.map(|progress| progress.member.agent.as_str()).collect();
+        if replaces_all_voters(&current.members, &voters) {
+            return false;
+        }
+        self.fixed.members = current.members;
+        true
+    }
+
     /// Observes the group and takes one step. Returns whether this member is a follower.
-    async fn reconcile(&self, tracker: &mut RosterTracker, has_settings: &mut bool) -> bool {
+    async fn reconcile(
+        &self,
+        tracker: &mut RosterTracker,
+        has_settings: &mut bool,
+        is_list_refused: bool,
+    ) -> bool {
         let mut facts = self.facts().await;
         self.follow_addresses(&facts);
-        let roster = tracker.update(&self.fixed.members, &facts);
+        let roster = Roster { is_list_refused, ..tracker.update(&self.fixed.members, &facts) };
         facts.stopped.clone_from(&roster.stopped);
         self.member.set_roster(roster);
         let next = step(&self.pod, &self.fixed.members, &facts);

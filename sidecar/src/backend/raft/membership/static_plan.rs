@@ -15,11 +15,13 @@ type Id = u64;
 /// The status that a listed member reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerStatus {
-    pub(super) id: Id,
+    pub(crate) id: Id,
     /// Its log is not empty.
     pub(super) has_state: bool,
     /// It has lost entries that it acknowledged.
     pub(super) is_stale: bool,
+    /// It has stopped, because it has committed entries that the leader lacks.
+    pub(super) has_conflict: bool,
     /// The [`list_hash`] of its configuration, unless it is an older release.
     pub(super) list: Option<u64>,
 }
@@ -61,6 +63,12 @@ impl Facts {
             .get(pod)
             .filter(|status| self.members.get(&status.id).is_none_or(|member| member.agent == pod))
     }
+}
+
+/// Whether `listed` has none of the current voters. Its first member would find no log among the others, and start an empty
+/// group with the same incarnation.
+pub(super) fn replaces_all_voters(listed: &[FixedMember], voters: &[&str]) -> bool {
+    !voters.is_empty() && listed.iter().all(|member| !voters.contains(&member.pod.as_str()))
 }
 
 /// Identifies the names in a list, regardless of their order. Members compare it, so it must not change.
@@ -132,7 +140,9 @@ fn removable(fixed: &[FixedMember], facts: &Facts) -> Option<Id> {
     let (id, _) = facts.unlisted(fixed).find(|(_, member)| facts.stopped.contains(&member.agent))?;
     let list = Some(list_hash(fixed));
     let agrees = |listed: &FixedMember| {
-        facts.own_status(&listed.pod).is_some_and(|status| status.list == list && !status.is_stale)
+        facts
+            .own_status(&listed.pod)
+            .is_some_and(|status| status.list == list && !status.is_stale && !status.has_conflict)
     };
     let stopped =
         facts.unlisted(fixed).filter(|(_, member)| member.is_voter && facts.stopped.contains(&member.agent));
@@ -173,7 +183,10 @@ pub(super) mod tests {
         let list = Some(list_hash(&fixed()));
         pods.iter()
             .map(|(pod, id, has_state)| {
-                ((*pod).to_owned(), PeerStatus { id: *id, has_state: *has_state, is_stale: false, list })
+                (
+                    (*pod).to_owned(),
+                    PeerStatus { id: *id, has_state: *has_state, is_stale: false, has_conflict: false, list },
+                )
             })
             .collect()
     }

@@ -81,7 +81,7 @@ impl QuorumCheck {
 }
 
 /// Whether `members` has a majority of each set of voters. There are two sets during a membership change.
-fn is_quorum(voters: &[BTreeSet<MemberId>], members: &BTreeSet<MemberId>) -> bool {
+pub(crate) fn is_quorum(voters: &[BTreeSet<MemberId>], members: &BTreeSet<MemberId>) -> bool {
     !voters.is_empty() && voters.iter().all(|voters| 2 * voters.intersection(members).count() > voters.len())
 }
 

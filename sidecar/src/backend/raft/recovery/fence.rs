@@ -6,13 +6,19 @@
 //! A leader's heartbeat names the last entry that the follower has acknowledged to it, in every release. A commit index
 //! update looks the same, and conflicts if the append before it failed. But only a heartbeat is repeated for as long as
 //! it conflicts. A leader that has had no acknowledgment from this member reveals nothing, and just sends the entries.
+//!
+//! A member also refuses every RPC after a [conflict](super::conflict), and while it [checks](super::repair) whether the
+//! group can do without its damaged store.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
+use crate::backend::raft::transport::refusals::LogFault;
 use crate::backend::raft::types::{AppendResponse, LogId, Vote};
 
 /// The number of equal conflicts that fence the member, and the least time between two that count.
@@ -33,11 +39,41 @@ pub(crate) struct Fence {
     /// The index of an acknowledged entry that the disk lacks. It is never cleared.
     lost: watch::Sender<Option<u64>>,
     streak: Mutex<Option<Streak>>,
+    /// Canceled once a leader lacks entries that this member has committed.
+    conflict: CancellationToken,
+    is_suspended: AtomicBool,
 }
 
 impl Fence {
     pub(crate) fn new(lost: Option<u64>) -> Self {
-        Self { lost: watch::Sender::new(lost), streak: Mutex::default() }
+        Self { lost: watch::Sender::new(lost), ..Self::default() }
+    }
+
+    /// Why this member serves no RPC, if that is so.
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
+        if self.has_conflict() {
+            Some(LogFault::Conflict.refusal())
+        } else if self.is_fenced() {
+            Some("this member has lost entries that it acknowledged")
+        } else {
+            self.is_suspended.load(Ordering::SeqCst).then_some(LogFault::Damage.refusal())
+        }
+    }
+
+    pub(crate) fn has_conflict(&self) -> bool {
+        self.conflict.is_cancelled()
+    }
+
+    pub(crate) fn set_conflict(&self) {
+        self.conflict.cancel();
+    }
+
+    pub(crate) async fn conflict_found(&self) {
+        self.conflict.cancelled().await;
+    }
+
+    pub(super) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::SeqCst);
     }
 
     pub(crate) fn is_fenced(&self) -> bool {

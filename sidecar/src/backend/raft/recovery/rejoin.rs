@@ -1,22 +1,19 @@
 //! Decides when a [fenced](super::fence) member may give up its store, and join the group as a new member.
 //!
-//! The member asks for a read index. A leader returns one only after a quorum has confirmed its leadership, and a fenced
-//! member confirms nothing. The response therefore proves that the group works without this store. Until then the store
-//! stays, because a recovery may need it.
+//! It [waits for a leader](super::leader_check) that has a quorum of other members. Until then the store stays, because a
+//! recovery may need it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::fence::Fence;
+use super::leader_check::LeaderCheck;
 use crate::backend::raft::node::{Leader, RaftNode};
-use crate::backend::raft::read_index::READ_INDEX_TIMEOUT;
-use crate::backend::raft::storage::stale::{Marker, SET_ASIDE};
-use crate::backend::raft::transport::rpc::{RpcRequest, RpcResponse};
-use crate::backend::raft::types::{Member, MemberId};
+use crate::backend::raft::storage::damage;
+use crate::backend::raft::storage::stale::{self, Marker};
 use crate::util::task::spawn_blocking;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,37 +42,25 @@ impl Rejoin {
         }
     }
 
-    /// Deletes the store that was set aside, if the new one needs its space.
+    /// Deletes the stores that were set aside, if the new one needs their space.
     pub(crate) async fn reclaim_space(&self) {
-        let path = self.folder.join(SET_ASIDE);
-        if !path.exists() {
-            return;
+        let paths = [stale::SET_ASIDE, damage::SET_ASIDE].map(|name| self.folder.join(name));
+        for path in paths.iter().filter(|path| path.exists()) {
+            while self.node.room.trouble().is_none() || !self.is_in_working_group().await {
+                sleep(POLL_INTERVAL).await;
+            }
+            let result = tokio::fs::remove_dir_all(path).await;
+            tracing::warn!(?result, path = %path.display(), "deleting an earlier log, because the disk is nearly full");
         }
-        while self.node.room.trouble().is_none() || !self.is_in_working_group().await {
-            sleep(POLL_INTERVAL).await;
-        }
-        let result = tokio::fs::remove_dir_all(&path).await;
-        tracing::warn!(?result, path = %path.display(), "deleting the stale log, because the disk is nearly full");
     }
 
     async fn is_in_working_group(&self) -> bool {
-        self.node.leader() == Leader::Me || self.has_confirmed_leader().await
+        let has_leader = self.node.leader() == Leader::Me || self.has_confirmed_leader().await;
+        has_leader && !self.fence.has_conflict()
     }
 
-    /// Asks every known member, because a fenced one learns of no new leader.
     async fn has_confirmed_leader(&self) -> bool {
-        let mut members = self.node.places.unconfigured();
-        members
-            .extend(self.node.metrics().membership_config.nodes().map(|(id, member)| (*id, member.clone())));
-        members.remove(&self.node.id());
-        let requests: Vec<_> =
-            members.into_iter().map(|(id, member)| self.is_confirmed(id, member)).collect();
-        join_all(requests).await.contains(&true)
-    }
-
-    async fn is_confirmed(&self, id: MemberId, member: Member) -> bool {
-        let response = self.node.call((id, &member), RpcRequest::Head, READ_INDEX_TIMEOUT).await;
-        matches!(response, Ok(RpcResponse::Head(Some(_))))
+        LeaderCheck::run(&self.node).await.has_confirmed_leader
     }
 
     /// Retries until the marker is written. The member stays fenced meanwhile.

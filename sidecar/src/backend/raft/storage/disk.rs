@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use decree_wire::position::Incarnation;
 use decree_wire::{ancestor, group as wire};
 
+use super::conflict;
 use super::genesis::Genesis;
 use super::log_store::{self, Store};
 use super::watermark::{DiskMonitor, VolumeLimit};
@@ -191,6 +192,11 @@ impl Disk {
 
     /// Records `step` for the next start. Fails if a different step is already scheduled.
     async fn schedule(&self, step: RecoveryStep) -> Result<(), Error> {
+        if !matches!(step, RecoveryStep::Begin(..)) && conflict::is_marked(&self.folder) {
+            let why = "this member's log may have the only copy of acknowledged commands; export it, and then delete the \
+                       pod and its volume";
+            return Err(Error::Replaced(why.into()));
+        }
         let expected = step.clone();
         let recorded = self.update_step(move |current| match current {
             None | Some(RecoveryStep::Held(_)) => Some(step),
@@ -242,7 +248,7 @@ impl Disk {
 }
 
 /// Generates a random 52-bit ID: exact as a JSON number, and unique within a group in practice.
-fn new_id() -> MemberId {
+pub(crate) fn new_id() -> MemberId {
     let bits = uuid::Uuid::new_v4().as_u64_pair().0;
     (bits >> 12).max(1)
 }
@@ -282,6 +288,25 @@ mod tests {
         let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await.unwrap();
         disk.record_frozen(&name("two")).await.unwrap();
         (disk, two)
+    }
+
+    #[tokio::test]
+    async fn a_recovery_continues_a_conflicting_log_but_never_discards_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let (disk, two) = frozen_disk(folder.path(), Some(60)).await;
+        conflict::mark(folder.path(), name("two")).unwrap();
+        let founded_by = |id| {
+            Genesis::from(two.child(
+                name("three"),
+                wire::MemberId(id),
+                Some((&two.incarnation, 60)),
+                Position(0),
+            ))
+        };
+        let refused = disk.schedule_epoch(founded_by(1), Member::default()).await.unwrap_err();
+        assert!(refused.to_string().contains("only copy"), "{refused}");
+        assert!(disk.schedule_restored().await.is_err());
+        assert!(disk.schedule_epoch(founded_by(9), Member::default()).await.unwrap());
     }
 
     #[tokio::test]

@@ -43,14 +43,14 @@ mod sync_times;
 mod write_counter;
 mod writer;
 
-use create::Meta;
 pub use error::Error;
-use schema::{Rows, row};
+pub(crate) use error::damage_in;
+use schema::row;
 pub(crate) use schema::{decode as decode_entry, encode as encode_entry};
 pub use seed::{OfflineStore, RESTORED, clear_restored, renew, restore};
 use shared::Shared;
+use startup::Opened;
 use sync_times::SyncTimes;
-use write_counter::WriteCounter;
 use writer::{Done, Write, Writer};
 
 /// Capacity of the write queue.
@@ -62,6 +62,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 const MAX_UNPERSISTED_APPLIED: u64 = 64 << 10;
 /// Entries per read when searching for a membership entry. Each can be a megabyte.
 const SEARCH_ENTRIES: u64 = 32;
+/// Delay before openraft reads damaged entries again.
+const DAMAGE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// A handle to the log store, which stays open until the last handle is dropped.
 #[derive(Clone)]
@@ -95,23 +97,13 @@ impl Store {
             fs::rename(fresh, &path).map_err(&io)?;
             schema::sync(folder).map_err(&io)?;
         }
-        let (counter, counted) = WriteCounter::open(&path.join("mark")).map_err(&io)?;
-        journal_check::repair(&path.join("store"))?;
-        let rows = Rows::open(&path.join("store"))?;
-        let damaged = |what: &str| Error {
-            attempt: "open",
-            detail: format!("{what}; replace this member with a new one that has an empty data directory"),
-        };
-        let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("the member ID is missing"))?;
-        let genesis: Option<Genesis> = rows.row(row::GENESIS)?;
-        let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
-        if writes < counted {
-            return Err(damaged(&format!("the store has lost {} of its {counted} writes", counted - writes)));
-        }
-        let state = startup::load(&rows, genesis.as_ref())?;
+        let opened = startup::open(&path)?;
+        let genesis: Option<Genesis> = opened.rows.row(row::GENESIS)?;
+        let state = startup::load(&opened.rows, genesis.as_ref())?;
         if genesis.is_none() && state.has_state() {
-            return Err(damaged("the store has Raft state but is not assigned to a group"));
+            return Err(Error::damage("the store has Raft state but is not assigned to a group".into()));
         }
+        let Opened { rows, counter, id, writes } = opened;
         let first = state.first();
         let shared = Arc::new(Shared::new(rows, state, genesis));
         let (queue, queued) = mpsc::channel(QUEUE);
@@ -174,6 +166,30 @@ impl Store {
         self.shared.failed.subscribe()
     }
 
+    /// The description of the first damage that a read has found. The rest of the store stays usable.
+    pub(crate) fn damage(&self) -> Option<String> {
+        self.shared.damage.borrow().clone()
+    }
+
+    /// Waits until [`Self::damage`] is set.
+    pub(crate) async fn damage_found(&self) -> String {
+        let mut damage = self.shared.damage.subscribe();
+        // The sender cannot be dropped, because `self` owns it.
+        let _ = damage.wait_for(Option::is_some).await;
+        self.damage().unwrap_or_default()
+    }
+
+    /// Sets [`Self::damage`], unless it is set.
+    pub(crate) fn report_damage(&self, cause: &str) {
+        self.shared.damage.send_modify(|damage| _ = damage.get_or_insert_with(|| cause.to_owned()));
+    }
+
+    /// Returns the durable vote, and the last entry known to be committed under that vote or an earlier one.
+    pub(crate) fn vote_and_committed(&self) -> (Option<Vote>, Option<LogId>) {
+        let state = self.shared.state();
+        (state.vote, state.committed.max(state.applied))
+    }
+
     /// Returns the newest proposal's log time, which is the lower bound for the next one.
     #[must_use]
     pub fn log_time(&self) -> i64 {
@@ -222,7 +238,13 @@ impl Store {
         }
         let shared = self.shared.clone();
         let read = spawn_blocking(move || shared.read(range, bytes)).await;
-        read.map_err(|error| Error { attempt: "read", detail: error.to_string() })?
+        let read = read.map_err(|error| Error { attempt: "read", detail: error.to_string() })?;
+        if let Err(error) = &read
+            && error.is_damage()
+        {
+            self.report_damage(&error.detail);
+        }
+        read
     }
 
     /// Returns the last entry recorded as applied, and the membership at that entry.
@@ -398,8 +420,16 @@ impl RaftLogReader<TypeConfig> for Store {
         Ok(self.read(indexes(&range), usize::MAX).await?)
     }
 
+    /// Reads entries for a follower. An error would stop openraft, so damage yields no entries instead. openraft then
+    /// tries again, until this member has handed over its leadership.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        Ok(self.read(start..end, CHUNK_BYTES).await?)
+        match self.read(start..end, CHUNK_BYTES).await {
+            Err(error) if error.is_damage() => {
+                tokio::time::sleep(DAMAGE_RETRY_DELAY).await;
+                Ok(Vec::new())
+            }
+            read => Ok(read?),
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

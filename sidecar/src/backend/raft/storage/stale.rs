@@ -1,9 +1,6 @@
 //! The marker of a store that has lost acknowledged entries, and the step at startup that sets such a store aside.
-//!
-//! The marker is a file inside the store, so it moves with the store. Older releases ignore it.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io;
 use std::path::Path;
 
 use decree_wire::position::Incarnation;
@@ -11,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::genesis::Genesis;
 use super::log_store::OfflineStore;
+use super::marker::STORE;
+use super::{conflict, marker};
 use crate::backend::raft::recovery;
 use crate::backend::raft::types::LogId;
 
-const STORE: &str = "log";
-const MARKER: &str = "log/stale";
-const TEMP_MARKER: &str = "log/stale.new";
+const NAME: &str = "stale";
 /// The directory of the last store that was set aside.
 pub(crate) const SET_ASIDE: &str = "log.stale";
 
@@ -38,11 +35,7 @@ enum StoredMarker {
 impl Marker {
     /// Reads the marker in a member's directory. It is void if a recovery or an older release has continued the log.
     pub(crate) fn read(folder: &Path, genesis: &Genesis, last: Option<LogId>) -> io::Result<Option<Self>> {
-        let StoredMarker::V1(marker) = match fs::read(folder.join(MARKER)) {
-            Ok(bytes) => serde_json::from_slice::<StoredMarker>(&bytes)?,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let Some(StoredMarker::V1(marker)) = marker::read(folder, NAME)? else { return Ok(None) };
         let applies =
             marker.incarnation == genesis.incarnation && last.is_none_or(|last| last.index() < marker.lost);
         Ok(applies.then_some(marker))
@@ -50,29 +43,22 @@ impl Marker {
 
     /// Replaces the marker atomically and durably.
     pub(crate) fn write(self, folder: &Path) -> io::Result<()> {
-        let mut file = File::create(folder.join(TEMP_MARKER))?;
-        file.write_all(&serde_json::to_vec(&StoredMarker::V1(self))?)?;
-        file.sync_all()?;
-        fs::rename(folder.join(TEMP_MARKER), folder.join(MARKER))?;
-        File::open(folder.join(STORE))?.sync_all()
+        marker::write(folder, NAME, &StoredMarker::V1(self))
     }
 }
 
 /// Sets the store aside if it is marked as replaceable, so that the member starts with a new ID. `prepare` runs first.
 /// If interrupted, the next start repeats both.
 pub(crate) fn set_aside(folder: &Path, prepare: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    if !marker::path(folder, NAME).exists() || conflict::is_marked(folder) {
+        return Ok(());
+    }
     // A recovery may have chosen this log since.
-    if !folder.join(MARKER).exists() || recovery::read_step(folder)?.is_some() || !is_replaceable(folder)? {
+    if recovery::read_step(folder)?.is_some() || !is_replaceable(folder)? {
         return Ok(());
     }
     prepare()?;
-    let target = folder.join(SET_ASIDE);
-    if target.exists() {
-        fs::remove_dir_all(&target)?;
-    }
-    fs::rename(folder.join(STORE), &target)?;
-    tracing::warn!(path = %target.display(), "set the stale log aside, to join the group as a new member");
-    File::open(folder)?.sync_all()
+    marker::move_store(folder, SET_ASIDE)
 }
 
 fn is_replaceable(folder: &Path) -> io::Result<bool> {
@@ -84,6 +70,9 @@ fn is_replaceable(folder: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::io::ErrorKind;
+
     use openraft::EntryPayload;
 
     use super::*;
@@ -108,9 +97,12 @@ mod tests {
         assert!(stays(Marker { is_replaceable: false, ..marker.clone() }));
         assert!(stays(Marker { lost: 5, ..marker.clone() }));
         assert!(stays(Marker { incarnation: Incarnation("earlier".into()), ..marker.clone() }));
-        recovery::write_step(folder, &RecoveryStep::Held(incarnation)).unwrap();
+        recovery::write_step(folder, &RecoveryStep::Held(incarnation.clone())).unwrap();
         assert!(stays(marker.clone()));
         fs::remove_file(folder.join("recovery")).unwrap();
+        conflict::mark(folder, incarnation).unwrap();
+        assert!(stays(marker.clone()));
+        fs::remove_file(folder.join("log/conflict")).unwrap();
         assert!(set_aside(folder, || Err(ErrorKind::Other.into())).is_err());
 
         fs::create_dir_all(folder.join(SET_ASIDE).join("earlier")).unwrap();

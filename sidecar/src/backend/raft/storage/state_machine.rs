@@ -13,7 +13,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 
-use super::log_store::Store;
+use super::log_store::{self, Store};
 use super::prefix::Prefix;
 use crate::backend::raft::codec::{self, Kind};
 use crate::backend::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
@@ -153,6 +153,17 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let meta = match self.build().await {
+            // An error would stop openraft. It ignores a snapshot that is not newer.
+            Err(error) if error.is_damage() => self.store.snapshot().unwrap_or_default(),
+            built => built?,
+        };
+        Ok(Snapshot { meta, snapshot: () })
+    }
+}
+
+impl Builder {
+    async fn build(&self) -> Result<SnapshotMeta, log_store::Error> {
         let (applied, newest) = self.store.applied();
         let (last, membership) = match self.bound.filter(|bound| Some(*bound) < applied) {
             None => (applied, Some(newest)),
@@ -177,6 +188,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         if self.store.snapshot().is_none_or(|installed| installed.last_log_id <= last) {
             self.store.save_snapshot(meta.clone(), prefix).await?;
         }
-        Ok(Snapshot { meta, snapshot: () })
+        Ok(meta)
     }
 }

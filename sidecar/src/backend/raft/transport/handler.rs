@@ -3,10 +3,12 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use super::refusals::LogFault;
 use super::rpc::{Error, RpcEnvelope, RpcRequest, RpcResponse};
 use crate::backend::raft::membership::leave;
 use crate::backend::raft::node::{Leader, RaftNode};
 use crate::backend::raft::read_index;
+use crate::backend::raft::recovery::conflict::Commitment;
 use crate::backend::raft::recovery::fence::Fence;
 use crate::backend::raft::sequencer::Sequencer;
 use crate::backend::raft::types::{AppendRequest, LogId, Snapshot, SnapshotMeta, Vote};
@@ -55,8 +57,8 @@ impl RpcHandler {
         if to != id {
             return Err(Error::Refused(format!("this is member {id}, not {to}")));
         }
-        if self.fence.is_fenced() {
-            return Err(Error::Refused("this member has lost entries that it acknowledged".into()));
+        if let Some(why) = self.fence.refusal() {
+            return Err(Error::Refused(why.into()));
         }
         // Proposals take the freeze guard later, when they are appended.
         let is_proposal = matches!(request, RpcRequest::Propose(_));
@@ -90,6 +92,8 @@ impl RpcHandler {
 
     async fn append(&self, request: AppendRequest) -> Result<RpcResponse, Error> {
         validate(&request)?;
+        let appended = request.entries.iter().map(|entry| entry.log_id);
+        self.check_conflict(request.vote, appended.chain(request.prev_log_id).chain(request.leader_commit))?;
         let is_empty = request.entries.is_empty();
         if !is_empty {
             self.node.room.for_entries().map_err(Error::Refused)?;
@@ -102,6 +106,15 @@ impl RpcHandler {
         Ok(RpcResponse::Append(response))
     }
 
+    /// Stops the member if `entries` show that the leader lacks one that is committed here.
+    fn check_conflict(&self, leader: Vote, entries: impl Iterator<Item = LogId>) -> Result<(), Error> {
+        if Commitment::of(&self.node.store).is_contradicted(leader, entries) {
+            self.fence.set_conflict();
+            return Err(Error::Refused(LogFault::Conflict.refusal().into()));
+        }
+        Ok(())
+    }
+
     async fn head(&self) -> Option<u64> {
         match &self.head {
             Some(_) if self.node.leader() != Leader::Me => None,
@@ -111,6 +124,7 @@ impl RpcHandler {
     }
 
     async fn install(&self, vote: Vote, meta: SnapshotMeta) -> Result<RpcResponse, Error> {
+        self.check_conflict(vote, meta.last_log_id.into_iter().chain(*meta.last_membership.log_id()))?;
         if let Some(last) = meta.last_log_id {
             self.prepare_for_snapshot(vote, last).await?;
         }

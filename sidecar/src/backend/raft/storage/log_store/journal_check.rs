@@ -51,11 +51,7 @@ pub(super) fn repair(store: &Path) -> std::result::Result<(), Error> {
                 truncate(journal, at).map_err(Error::io("open"))?;
             }
             Some(Damage { at, .. }) => {
-                let detail = format!(
-                    "{} is damaged at byte {at}; replace this member with a new one that has an empty data directory",
-                    journal.display()
-                );
-                return Err(Error { attempt: "open", detail });
+                return Err(Error::damage(format!("{} is damaged at byte {at}", journal.display())));
             }
         }
         if newest {

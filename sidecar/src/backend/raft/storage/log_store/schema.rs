@@ -4,12 +4,14 @@
 //! it halts before it would read the row.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
 use fjall::config::{CompressionPolicy, FilterPolicy, PartitioningPolicy};
 use fjall::{
-    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
+    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch,
+    PersistMode,
 };
 use openraft::EntryPayload;
 use parking_lot::RwLock;
@@ -65,7 +67,27 @@ pub(super) struct Rows {
 }
 
 pub(super) fn failed(attempt: &'static str) -> impl Fn(fjall::Error) -> Error {
-    move |error| Error { attempt, detail: error.to_string() }
+    move |error| {
+        let detail = error.to_string();
+        if proves_damage(&error) { Error::damage(detail) } else { Error { attempt, detail } }
+    }
+}
+
+fn proves_damage(error: &fjall::Error) -> bool {
+    use fjall::Error::{Decompress, InvalidTag, InvalidTrailer, Io, JournalRecovery, Storage, Unrecoverable};
+    match error {
+        Io(error) | Storage(LsmError::Io(error)) => is_malformed(error),
+        Storage(LsmError::InvalidVersion(_)) => false,
+        Storage(_) | JournalRecovery(_) | Decompress(_) | InvalidTrailer | InvalidTag(_) | Unrecoverable => {
+            true
+        }
+        _ => false,
+    }
+}
+
+/// Whether a file was read, but is too short or has invalid contents.
+pub(super) fn is_malformed(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
 }
 
 fn corrupt(what: &str) -> Error {
@@ -111,6 +133,11 @@ impl Rows {
         }
     }
 
+    /// Reads every table of the metadata. Otherwise damage to an outdated row would fail each compaction, and so each write.
+    pub(super) fn verify_metadata(&self) -> Result<(), Error> {
+        self.state.iter().try_for_each(|row| row.key().map(drop)).map_err(failed("open"))
+    }
+
     /// Returns the first entry at or after `from`, and the last entry.
     pub(super) fn ends(&self, from: u64) -> Result<Option<(Entry, Entry)>, Error> {
         let Some(last) = self.entries.last_key_value() else { return Ok(None) };
@@ -148,8 +175,7 @@ impl Rows {
         for expected in from..to {
             let found = rows.next().map(entry).transpose()?;
             let found = found.filter(|entry| entry.log_id.index() == expected);
-            let entry = found
-                .ok_or_else(|| Error { attempt: "read", detail: format!("entry {expected} is missing") })?;
+            let entry = found.ok_or_else(|| Error::damage(format!("entry {expected} is missing")))?;
             if !admits(&entry) {
                 break;
             }

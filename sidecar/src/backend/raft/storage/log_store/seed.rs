@@ -16,11 +16,10 @@ use fjall::PersistMode;
 use openraft::{EntryPayload, Membership};
 
 use super::cache::ByteBudget;
-use super::create::{self, Meta};
+use super::create;
 use super::error::Error;
-use super::journal_check;
 use super::schema::{self, Batch, Rows, row};
-use super::startup;
+use super::startup::{self, Opened};
 use super::write_counter::WriteCounter;
 use crate::backend::raft::codec;
 use crate::backend::raft::mirror::cursors::TopicProgress;
@@ -63,22 +62,12 @@ impl OfflineStore {
     /// # Errors
     /// Fails if the store is unusable or corrupt.
     pub fn open(folder: &Path, new_id: impl FnOnce() -> MemberId) -> Result<Self, Error> {
-        let io = Error::io("open");
         if !folder.exists() {
             create::empty_store(folder, new_id(), None)?;
         }
-        let (counter, counted) = WriteCounter::open(&folder.join("mark")).map_err(&io)?;
-        journal_check::repair(&folder.join("store"))?;
-        let rows = Rows::open(&folder.join("store"))?;
-        let damaged = |detail: &str| Error { attempt: "open", detail: detail.to_owned() };
-        let Meta { id } = rows.row(row::META)?.ok_or_else(|| damaged("the member ID is missing"))?;
-        let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
-        if writes < counted {
-            return Err(damaged(
-                "the store has lost writes; replace this member with a new one that has an empty data directory",
-            ));
-        }
-        let state = startup::load(&rows, None)?;
+        let opened = startup::open(folder)?;
+        let state = startup::load(&opened.rows, None)?;
+        let Opened { rows, counter, id, writes } = opened;
         let purged = state.snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id).max(state.purged);
         let next = purged.map_or(0, |last| last.index() + 1);
         let start = Checkpoint { next, topics: state.prefix.topics.clone() };

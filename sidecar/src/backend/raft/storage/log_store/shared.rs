@@ -186,6 +186,8 @@ pub(super) struct Shared {
     pub(super) readable: watch::Sender<u64>,
     /// The first fatal storage error, if any.
     pub(super) failed: watch::Sender<Option<Error>>,
+    /// The description of the first damage that a read has found, if any.
+    pub(super) damage: watch::Sender<Option<String>>,
 }
 
 impl Shared {
@@ -200,6 +202,7 @@ impl Shared {
             committed,
             readable,
             failed: watch::Sender::new(None),
+            damage: watch::Sender::new(None),
         }
     }
 

@@ -1,20 +1,53 @@
-//! Loads the store's in-memory state at startup: the log bounds, the metadata and the unpublished entries.
+//! Opens a store, and loads its in-memory state: the log bounds, the metadata and the unpublished entries.
 
 use std::collections::VecDeque;
+use std::path::Path;
 
 use decree_wire::group::Durability;
 use openraft::EntryPayload;
 
 use super::cache::{ByteBudget, Tail};
+use super::create::Meta;
 use super::error::Error;
-use super::schema::{Rows, row};
+use super::journal_check;
+use super::schema::{Rows, is_malformed, row};
 use super::shared::State;
+use super::write_counter::WriteCounter;
 use crate::backend::raft::codec::{self, Kind};
 use crate::backend::raft::storage::genesis::Genesis;
-use crate::backend::raft::types::{LogId, StoredMembership};
+use crate::backend::raft::types::{LogId, MemberId, StoredMembership};
 
 /// Bytes per read.
 const CHUNK_BYTES: usize = 1 << 20;
+
+/// A store's files, opened and checked.
+pub(super) struct Opened {
+    pub(super) rows: Rows,
+    /// Declared after `rows`, so that the lock is released after the database closes.
+    pub(super) counter: WriteCounter,
+    pub(super) id: MemberId,
+    /// The number of batches written.
+    pub(super) writes: u64,
+}
+
+/// Locks and opens the store in `path`, and checks that it has lost no write.
+pub(super) fn open(path: &Path) -> Result<Opened, Error> {
+    let (counter, counted) = WriteCounter::open(&path.join("mark")).map_err(|error| {
+        if is_malformed(&error) { Error::damage(error.to_string()) } else { Error::io("open")(error) }
+    })?;
+    journal_check::repair(&path.join("store"))?;
+    let rows = Rows::open(&path.join("store"))?;
+    rows.verify_metadata()?;
+    let Meta { id } = rows.row(row::META)?.ok_or_else(|| Error::damage("the member ID is missing".into()))?;
+    let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
+    if writes < counted {
+        return Err(Error::damage(format!(
+            "the store has lost {} of its {counted} writes",
+            counted - writes
+        )));
+    }
+    Ok(Opened { rows, counter, id, writes })
+}
 
 /// Rebuilds the in-memory state from disk.
 pub(super) fn load(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Error> {
@@ -39,8 +72,7 @@ pub(super) fn load(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Erro
     let bounds = rows.ends(state.first())?;
     if let Some((first, last)) = bounds {
         if first.log_id.index() != state.first() {
-            let detail = format!("entry {} is missing", state.first());
-            return Err(Error { attempt: "open", detail });
+            return Err(Error::damage(format!("entry {} is missing", state.first())));
         }
         state.last = Some(last.log_id);
         let newest = match last.payload {
