@@ -54,6 +54,9 @@ use write_gate::WritePermit;
 pub const MAX_PENDING: usize = 512;
 /// Further pending proposals, only for idle keys and for requests that bypass the queue.
 const RESERVED_PENDING: usize = 64;
+/// The protocol level from which the queue is on by default. It drops a request whose client leaves, and programs that
+/// were written before it may rely on such a request being ordered.
+const QUEUE_LEVEL: u32 = 21;
 /// Where a command that is not ordered yet stands in relation to recorded calls.
 const AFTER_ALL: Position = Position(u64::MAX);
 /// Maximum number of pending proposals that are being enriched, so that slow upstreams leave room for others.
@@ -158,7 +161,8 @@ pub struct Proposer {
     gate: WriteGate,
     renewals: Renewals,
     queue: Queue,
-    overload: watch::Receiver<Overload>,
+    /// `None` without `spec.overload`.
+    overload: watch::Receiver<Option<Overload>>,
     /// The position after this agent's latest command. The replica learns the log's end later.
     appended_end: AtomicU64,
 }
@@ -226,7 +230,7 @@ impl Proposer {
     }
 
     /// Sets the queue's settings, and the maximum number of commands in a delivery.
-    pub(crate) fn with_queue(self, overload: watch::Receiver<Overload>, batch: usize) -> Self {
+    pub(crate) fn with_queue(self, overload: watch::Receiver<Option<Overload>>, batch: usize) -> Self {
         let queue = Queue::new(batch, self.replica.clone(), self.metrics.clone(), self.cancel_waits.clone());
         Self { queue, overload, ..self }
     }
@@ -442,13 +446,16 @@ impl Proposer {
         drop(self.begin_write()?);
         let overload = *self.overload.borrow();
         if let Wait::Ordered(_) = wait
-            && overload.max_async_backlog.is_some_and(|limit| self.unprocessed_entries() >= limit)
+            && let Some(limit) = overload.and_then(|overload| overload.max_async_backlog)
+            && self.unprocessed_entries() >= limit
         {
             return Err(self.queue.refuse(Refusal::AsyncBacklog));
         }
         self.quota.admit(command)?;
+        let has_queue =
+            overload.map_or_else(|| self.replica.log().level() >= QUEUE_LEVEL, |overload| overload.queue);
         match wait {
-            Wait::Applied(_) if overload.queue => self
+            Wait::Applied(_) if has_queue => self
                 .queue
                 .join(command, deadline, proxied.has_default_wait, is_enriched, proxied.uses_reserve)
                 .map(Some),

@@ -49,7 +49,7 @@ pub(crate) struct Features {
     pub(crate) write_gate: WriteGate,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
-    pub(crate) overload: watch::Sender<Overload>,
+    pub(crate) overload: watch::Sender<Option<Overload>>,
     pub(crate) snapshots: Snapshots,
     pub(crate) handover: HandoverSlot,
     pub(crate) traffic: Traffic,
@@ -123,7 +123,7 @@ impl Features {
             import.configure(self.extensions().import);
         }
         self.quota.configure(features.quota.unwrap_or_default());
-        self.overload.send_replace(self.extensions().extensions.overload.unwrap_or_default());
+        self.overload.send_replace(self.extensions().extensions.overload);
         self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());
         self.webhooks.configure(self.extensions());

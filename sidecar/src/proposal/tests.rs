@@ -48,7 +48,8 @@ async fn with_proposer(delivery: Duration, test: impl AsyncFnOnce(&Proposer)) {
         Replica::open(config, log.clone(), app, Arc::new(ScriptedDetector::new(1))).unwrap();
     let metrics = Metrics::default();
     metrics.record_delivery(delivery, delivery);
-    let proposer = Proposer::new(engine, 1, log, handle, metrics, CancellationToken::new());
+    let proposer = Proposer::new(engine, 1, log, handle, metrics, CancellationToken::new())
+        .with_queue(watch::channel(Some(Overload::default())).1, 1);
     tokio::select! {
         ended = Box::pin(replica.run(CancellationToken::new())) => panic!("the replica ended: {ended:?}"),
         () = Box::pin(test(&proposer)) => {}

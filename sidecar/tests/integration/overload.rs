@@ -273,11 +273,41 @@ fn enrichment_holds_no_slot_and_a_shed_request_makes_no_call() {
 
 #[test]
 fn without_the_queue_every_request_is_ordered_at_once() {
-    let engine = Engine::start_with(1, |member| member.extend("overload", json!({"queue": false})));
+    let engine =
+        Engine::start_without_defaults(1, |member| member.extend("overload", json!({"queue": false})));
     let _clients = engine.fill_window("hold");
     assert_eq!(engine.post("/hot", &[GIVE_UP], "late").status, 504);
     engine.apps[0].release();
     until("it is applied", || engine.apps[0].count("late") == 1);
+}
+
+/// An engine without `spec.overload`.
+fn at_level(level: u32) -> Engine {
+    Engine::start_without_defaults(1, |member| {
+        member.reconfigure(|document| static_group(document).settings.level = Some(level));
+    })
+}
+
+#[test]
+fn below_level_21_a_write_is_ordered_although_its_client_leaves() {
+    let engine = at_level(20);
+    let _held = engine.fill_window("hold");
+    for n in 0..5 * WINDOW {
+        let id = format!("left-{n}");
+        let _client = Client::send(engine.member(), "/hot", Some(&id), "left");
+        until("it is ordered at once", || engine.state(&id) == "ordered");
+    }
+    engine.until_pending(WINDOW);
+    engine.apps[0].release();
+    until("all are applied", || engine.apps[0].count("left") == 5 * WINDOW);
+    assert_eq!(engine.metric("decree_queue_wait_seconds_count"), 0);
+}
+
+#[test]
+fn from_level_21_the_queue_is_on_by_default() {
+    let engine = at_level(21);
+    let _held = engine.fill_window("hold");
+    assert_eq!(engine.post("/hot", &[GIVE_UP], "late").status, 429);
 }
 
 #[test]

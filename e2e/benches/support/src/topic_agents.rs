@@ -95,9 +95,7 @@ impl Engine {
         if self.has_batches {
             config["classes"][0]["batch"] = json!({});
         }
-        if !self.has_queue {
-            config["overload"] = json!({"queue": false});
-        }
+        config["overload"] = json!({"queue": self.has_queue});
         config
     }
 }

@@ -98,6 +98,11 @@ impl LogView<'_> {
         self.settings().is_some_and(|settings| settings.engine.read_only)
     }
 
+    /// The log's protocol level, as far as the replica has read.
+    pub(crate) fn level(&self) -> u32 {
+        self.state.status.read().log.level
+    }
+
     /// Whether the log has reached [`NORMALIZED_CALLS_LEVEL`], as far as the replica has read.
     pub(crate) fn normalizes_calls(&self) -> bool {
         self.state.status.read().log.level >= NORMALIZED_CALLS_LEVEL

@@ -127,7 +127,15 @@ impl Engine {
         Self::start_with(1, |_| {})
     }
 
+    /// Turns the queue on, whatever the log's level.
     pub(super) fn start_with(count: usize, prepare: impl Fn(&mut Member)) -> Self {
+        Self::start_without_defaults(count, |member| {
+            prepare(member);
+            member.extend("overload", json!({}));
+        })
+    }
+
+    pub(super) fn start_without_defaults(count: usize, prepare: impl Fn(&mut Member)) -> Self {
         let mut members = Members::fixed(count, Durability::Quorum, |_| {});
         let mut apps = Vec::new();
         let mut servers = Vec::new();

@@ -8,6 +8,7 @@ use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::{NEW, prepare};
@@ -43,7 +44,9 @@ fn until_more_results_and_refusals(statuses: &Statuses) {
 #[test]
 fn no_refused_command_is_applied_and_no_acknowledged_one_is_lost() {
     let _cpu = cpu::reserve();
-    let mut stores = prepare(|_| {}).with_standby();
+    let stores = prepare(|_| {});
+    stores.members.extend("overload", json!({}));
+    let mut stores = stores.with_standby();
     for n in 0..3 {
         stores.app(n).state.append_delay_ms.store(DELAY_MS, SeqCst);
     }
