@@ -46,6 +46,7 @@ impl Snapshots {
         let started = Instant::now();
         let Settings { agent, class, configured, .. } =
             self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
+        capture.export.confirm_writes().await?;
         capture.export.store_class_starts().await?;
         let store = self.store()?;
         let before = self.refresh().await?;
