@@ -140,13 +140,13 @@ spec:
                               type: array
                             generator:
                               description: |-
-                                The rules that derive a command's values: 2, 4, 5 or 6. From 4 on, values do not depend on one-time work,
+                                The rules that derive a command's values: 2, 4, 5, 6 or 7. From 4 on, values do not depend on one-time work,
                                 short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
                                 Changes are recorded in the log and apply from that position. Default: the one that the class has in the
-                                log, or else the newest of the log's protocol level. A new log gets 6. See
+                                log, or else the newest of the log's protocol level. A new log gets 7. See
                                 docs/how-to/upgrade.md#generators.
                               format: int32
-                              maximum: 6.0
+                              maximum: 7.0
                               minimum: 2.0
                               nullable: true
                               type: integer

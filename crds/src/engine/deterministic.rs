@@ -13,13 +13,13 @@ use super::receive::ReceiveRule;
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
-    /// The rules that derive a command's values: 2, 4, 5 or 6. From 4 on, values do not depend on one-time work,
+    /// The rules that derive a command's values: 2, 4, 5, 6 or 7. From 4 on, values do not depend on one-time work,
     /// short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
     /// Changes are recorded in the log and apply from that position. Default: the one that the class has in the
-    /// log, or else the newest of the log's protocol level. A new log gets 6. See
+    /// log, or else the newest of the log's protocol level. A new log gets 7. See
     /// docs/how-to/upgrade.md#generators.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 2, max = 6))]
+    #[schemars(range(min = 2, max = 7))]
     pub generator: Option<i32>,
     /// From generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
     /// at most 16, select the requests for which nothing waits. Their handlers must not change the state after they

@@ -190,6 +190,8 @@ mod tests {
             (20, 6, false),
             (21, 6, true),
             (21, 7, false),
+            (22, 7, true),
+            (22, 8, false),
         ];
         for (level, generator, is_known) in cases {
             let changed = encoded

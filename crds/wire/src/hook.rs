@@ -49,14 +49,18 @@
 //! | When | The hook writes at that offset |
 //! | --- | --- |
 //! | Before the application sees the command | `R PROCESS KEY LABEL` and a newline, with its own process |
-//! | When the handler ends, before a held command proceeds | `E` |
+//! | When the handler ends, before a held command proceeds | `E`, or `E!` if it ended with an exception |
 //!
-//! An `R` whose process is gone shows that a handler was cut short.
+//! An `R` whose process is gone shows that a handler was cut short. Release 0.6.0 neither writes nor reads the `!`.
 //!
 //! # Calls and warnings
 //!
 //! The hook adds the header `decree-command` to calls to upstreams and to read barriers. It has the command's position, or
 //! `none`.
+//!
+//! From [`GENERATOR_5`], a command's requests to its own class get that header too, so that a barrier read does not wait
+//! for the handler that makes it. The hook finds the class's addresses in two lists of `HOST:PORT`, separated by commas:
+//! the sidecar's file `addresses`, and the application's [`ADDRESSES_VARIABLE`]. All loopback names count as one host.
 //!
 //! To warn the user, the hook writes one line to `status/warning-KIND`. The sidecar reports it for an hour.
 
@@ -80,10 +84,16 @@ pub const GENERATOR_5_LEVEL: u32 = 20;
 pub const GENERATOR_6: u32 = 6;
 /// The protocol level that adds [`GENERATOR_6`].
 pub const GENERATOR_6_LEVEL: u32 = 21;
+/// A job in a Python child process draws its random numbers from its command's entropy.
+pub const GENERATOR_7: u32 = 7;
+/// The protocol level that adds [`GENERATOR_7`].
+pub const GENERATOR_7_LEVEL: u32 = 22;
 /// The generator of a new log at the newest protocol level.
-pub const DEFAULT_GENERATOR: u32 = GENERATOR_6;
+pub const DEFAULT_GENERATOR: u32 = GENERATOR_7;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
+/// The application's environment variable with the addresses that lead to its own class, such as its Service's.
+pub const ADDRESSES_VARIABLE: &str = "DECREE_CLASS_ADDRESSES";
 /// The file name of the Java hook, which is installed in the subdirectory `java`.
 pub const JAVA_JAR: &str = "decree-hook.jar";
 /// The path of the request that checks whether the hook handles the application's requests.
@@ -107,6 +117,8 @@ pub enum Capability {
     Handlers,
     /// A command's calls are recorded until its handler ends, and later ones are refused.
     HandlerCalls,
+    /// Each job in a child process has a seed from its command.
+    ChildSeeds,
 }
 
 impl Capability {
@@ -119,6 +131,7 @@ impl Capability {
             Self::StableValues | Self::SidecarClock => GENERATOR_4,
             Self::SignatureNonces | Self::Handlers => GENERATOR_5,
             Self::HandlerCalls => GENERATOR_6,
+            Self::ChildSeeds => GENERATOR_7,
         }
     }
 
@@ -156,6 +169,7 @@ pub fn is_valid_generator(generator: u32, level: u32) -> bool {
         GENERATOR_4 => level >= GENERATOR_4_LEVEL,
         GENERATOR_5 => level >= GENERATOR_5_LEVEL,
         GENERATOR_6 => level >= GENERATOR_6_LEVEL,
+        GENERATOR_7 => level >= GENERATOR_7_LEVEL,
         _ => (GENERATOR..=newest_generator(level)).contains(&generator),
     }
 }
@@ -294,7 +308,7 @@ mod tests {
     #[test]
     fn the_entropy_attribute_is_stable() {
         for (generator, stored) in
-            [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab"), (5, "5:ab"), (6, "6:ab")]
+            [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab"), (5, "5:ab"), (6, "6:ab"), (7, "7:ab")]
         {
             assert_eq!(encode_entropy(generator, "ab".into()), stored);
             assert_eq!(decode_entropy(stored), Some((generator, "ab")));
@@ -307,8 +321,12 @@ mod tests {
         assert_eq!(choose_generator(Some(2), Some(5), 20), 2);
         assert_eq!(choose_generator(Some(5), Some(2), 19), 4);
         assert_eq!([1, 2, 4, 5].map(|current| choose_generator(None, Some(current), 20)), [2, 2, 4, 5]);
-        assert_eq!([10, 11, 17, 20, 21].map(|level| choose_generator(None, None, level)), [1, 2, 4, 5, 6]);
+        assert_eq!(
+            [10, 11, 17, 20, 21, 22].map(|level| choose_generator(None, None, level)),
+            [1, 2, 4, 5, 6, 7]
+        );
         assert_eq!([choose_generator(Some(6), None, 20), choose_generator(None, Some(5), 21)], [5, 5]);
+        assert_eq!([choose_generator(Some(7), None, 21), choose_generator(None, Some(6), 22)], [6, 6]);
     }
 
     #[test]

@@ -57,4 +57,4 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 21;
+pub const PROTOCOL_LEVEL: u32 = 22;

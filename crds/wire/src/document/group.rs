@@ -180,13 +180,13 @@ impl Group {
             check(
                 hooks.all(|hook| is_valid_generator(hook.generator, settings.level())),
                 "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11, or 4 with level 17, \
-                 or 5 with level 20, or 6 with level 21",
+                 or 5 with level 20, or 6 with level 21, or 7 with level 22",
             );
             let keyed = settings.classes.values().filter(|class| class.extensions.concurrency.is_some());
             let mut hooks = keyed.filter_map(|class| class.extensions.deterministic.as_ref());
             check(
                 hooks.all(|hook| Capability::TaskEntropy.is_in(hook.generator)),
-                "concurrency requires deterministic.generator 2, 4, 5 or 6",
+                "concurrency requires deterministic.generator 2, 4, 5, 6 or 7",
             );
             check(
                 settings.level() >= READ_ONLY_LEVEL || !engine.read_only,

@@ -183,7 +183,7 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn only_a_new_directory_defaults_to_generator_6() {
+fn only_a_new_directory_defaults_to_generator_7() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let load = |name: &str| -> serde_json::Value {
@@ -193,7 +193,7 @@ fn only_a_new_directory_defaults_to_generator_6() {
         drop(run(directory.path(), &["--deterministic=python", "--agents=1"]));
         load("spec.json")["agents"][0]["app"]["deterministic"].take()
     };
-    assert_eq!(hook_of_a_run()["generator"], 6);
+    assert_eq!(hook_of_a_run()["generator"], 7);
 
     let mut last_run = load("spec.json");
     last_run["agents"][0]["app"]["deterministic"]["generator"] = 4.into();

@@ -257,8 +257,8 @@ fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
     let spec = agent.app.deterministic.as_ref()?;
     let generator = spec.generator;
     errors.require(
-        matches!(generator, None | Some(2 | 4..=6)),
-        format!("spec.agents[{}].app.deterministic.generator must be 2, 4, 5 or 6", agent.class),
+        matches!(generator, None | Some(2 | 4..=7)),
+        format!("spec.agents[{}].app.deterministic.generator must be 2, 4, 5, 6 or 7", agent.class),
     );
     let mut hook = HookSettings::default();
     hook.detached = spec.detached.iter().map(request_rule).collect();
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_can_choose_generator_2_4_5_or_6() {
+    fn a_class_can_choose_generator_2_or_4_to_7() {
         let validated = |generator: &str| {
             let app = format!("{{port: 80, deterministic: {{runtime: Node, generator: {generator}}}}}");
             let agent = serde_yaml::from_str(&format!("{{class: a, app: {app}}}")).unwrap();
@@ -290,8 +290,8 @@ mod tests {
             let settings = hook(&agent, &mut errors).unwrap();
             errors.into_message().map_or(Ok(settings.generator), Err)
         };
-        assert_eq!(["null", "2", "4", "5", "6"].map(validated), [Ok(1), Ok(1), Ok(4), Ok(5), Ok(6)]);
-        assert!(validated("3").unwrap_err().contains("generator must be 2, 4, 5 or 6"));
+        assert_eq!(["null", "2", "4", "5", "6", "7"].map(validated), [1, 1, 4, 5, 6, 7].map(Ok));
+        assert!(validated("3").unwrap_err().contains("generator must be 2, 4, 5, 6 or 7"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 // What each generator does. A log names its generator, so a released row must never change.
 'use strict';
 
-const GENERATOR_VERSIONS = [1, 2, 3, 4, 5, 6];
+const GENERATOR_VERSIONS = [1, 2, 3, 4, 5, 6, 7];
 
 /** The first generator that has each capability. All later ones have it too. */
 const FIRST_GENERATOR = {

@@ -28,7 +28,7 @@ function drawIn(_, ...names) {
 test("Next.js's wrappers draw for their caller, and keep their one stream in earlier generators", async (t) => {
   const replica = await startReplica(t);
   const vector = [0.904471513731726, '4782fd3d-9946-4b3f-ba00-24b6254527a7'];
-  for (const version of [4, 5, 6]) assert.deepEqual(await replica.run(header({ version }), drawIn, 'create'), vector);
+  for (const version of [4, 5, 6, 7]) assert.deepEqual(await replica.run(header({ version }), drawIn, 'create'), vector);
   await replica.read(wrapLikeNext);
   assert.deepEqual(await replica.run(header({ version: 6 }), drawIn, 'fillCache', 'create'), vector);
   for (const version of [4, 5]) {

@@ -19,7 +19,7 @@ from decree_hook.context import Request, Scope, run_in
 from decree_hook.generator import Entropy
 from decree_hook.monotonic import note_command
 
-GENERATOR = "6"
+GENERATOR = "7"
 RUNS = 5
 DRAWS = 20_000
 

@@ -15,6 +15,7 @@ ADDED = {
     "4": ["caller_entropy", "short_waits", "ordered_results", "task_hashes"],
     "5": ["monotonic_clock", "signature_nonces", "handlers"],
     "6": ["handler_calls", "real_child_entropy"],
+    "7": ["child_seeds"],
 }
 
 
@@ -25,8 +26,8 @@ def test_each_generator_keeps_its_capabilities():
         assert {name for name, is_set in vars(capabilities).items() if is_set} == expected
 
 
-def test_generator_6_has_the_clocks_and_streams_of_generator_5():
+def test_generators_6_and_7_have_the_clocks_and_streams_of_generator_5():
     def observe():
         return time.time(), time.monotonic(), random.random(), uuid.uuid4(), os.urandom(8)
 
-    assert in_command(observe, generator=6) == in_command(observe, generator=5)
+    assert in_command(observe, generator=7) == in_command(observe, generator=6) == in_command(observe, generator=5)

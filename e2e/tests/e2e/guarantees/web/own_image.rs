@@ -33,10 +33,10 @@ fn gets_the_newest_generator(backend: Backend) -> Result<()> {
         namespace.apply_on(engine, backend)?;
         namespace.apply(&deployment(namespace)?.to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-        namespace.wait("generator 6", TIMEOUT, || {
+        namespace.wait("generator 7", TIMEOUT, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             let status = &engine["status"];
-            ensure!(status["generators"] == json!([{"class": "app", "generator": 6}]), "{status}");
+            ensure!(status["generators"] == json!([{"class": "app", "generator": 7}]), "{status}");
             ensure!(status["generatorsPending"].is_null(), "{status}");
             ensure!(status_of(&engine, "GeneratorOutdated").is_none(), "{status}");
             Ok(Some(()))

@@ -6,7 +6,8 @@
 use decree_crds::DecisionEngine;
 use decree_crds::engine::additions::{GeneratorStatus, StatusAdditions};
 use decree_wire::hook::{
-    Capability, GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL, choose_generator,
+    Capability, GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL,
+    GENERATOR_7_LEVEL, choose_generator,
 };
 use decree_wire::settings::{DETERMINISTIC_LEVEL, Settings};
 
@@ -39,8 +40,14 @@ pub(super) fn inherit(wanted: &mut Settings, object: &DecisionEngine, current: i
 pub(super) fn newest_level(fetched: &Fetched) -> Option<u32> {
     unset(&fetched.object).next()?;
     let supported = outdated::level(&fetched.view, &fetched.pods);
-    let levels =
-        [GENERATOR_6_LEVEL, GENERATOR_5_LEVEL, GENERATOR_4_LEVEL, GENERATOR_2_LEVEL, DETERMINISTIC_LEVEL];
+    let levels = [
+        GENERATOR_7_LEVEL,
+        GENERATOR_6_LEVEL,
+        GENERATOR_5_LEVEL,
+        GENERATOR_4_LEVEL,
+        GENERATOR_2_LEVEL,
+        DETERMINISTIC_LEVEL,
+    ];
     levels.into_iter().find(|level| *level <= supported)
 }
 
@@ -155,7 +162,7 @@ mod tests {
     #[test]
     fn a_new_log_starts_with_the_newest_generator_unless_its_image_is_unknown() {
         let mut state = recreated(settings(2, 11));
-        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(6));
+        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(7));
         state.object.spec.sidecar.image = Some("sidecar:older".into());
         assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(1));
         state.object.spec.sidecar.image = None;
@@ -219,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_status_has_the_generator_without_the_condition() {
-        for (generator, level) in [(4, 20), (5, 21), (6, 21)] {
+        for (generator, level) in [(4, 20), (5, 21), (6, 21), (6, 22), (7, 22)] {
             let mut state = recreated(settings(generator, level));
             assert_eq!(appended(&reconcile(&mut state)), None);
             state.object.status.as_mut().unwrap().conditions.clear();
@@ -229,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_new_log_with_its_own_image_gets_the_newest_generator_once_its_sidecars_report() {
-        for (reported, generator, level) in [(21, 6, 21), (20, 5, 20), (19, 4, 17), (15, 2, 11)] {
+        for (reported, generator, level) in [(22, 7, 22), (21, 6, 21), (20, 5, 20), (19, 4, 17), (15, 2, 11)]
+        {
             let mut state = recreated(settings(1, 8));
             state.object.spec.sidecar.image = Some("mirror/sidecar".into());
             let mut additions = StatusAdditions::default();
@@ -237,14 +245,14 @@ mod tests {
             state.object.set_status_additions(&additions);
             assert_eq!(appended(&reconcile(&mut state)), None);
 
-            state.view = level::tests::agents(&[21, reported]).view;
+            state.view = level::tests::agents(&[22, reported]).view;
             assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(generator));
             assert_eq!(appended(&reconcile(&mut state)), Some(generator));
             state.read.as_mut().unwrap().last = Some((6, settings(generator, level)));
             assert_eq!(appended(&reconcile(&mut state)), None);
             assert!(!state.object.status_additions().generators_pending);
 
-            state.view = level::tests::agents(&[21, 21]).view;
+            state.view = level::tests::agents(&[22, 22]).view;
             assert_eq!(appended(&reconcile(&mut state)), None, "an upgrade alone");
         }
     }

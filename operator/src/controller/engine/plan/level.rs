@@ -8,7 +8,9 @@ use decree_crds::engine::status::SettingsStatus;
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::heartbeat::{Heartbeat, reason};
-use decree_wire::hook::{Capability, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL};
+use decree_wire::hook::{
+    Capability, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL, GENERATOR_7_LEVEL,
+};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings,
@@ -55,6 +57,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         generator::newest_level(fetched),
         request::level(&fetched.object).ok().flatten().filter(|level| *level > BASE_LEVEL),
         excludes_paths(engine).then_some(BLOCKS_LEVEL),
+        opts_in_to(engine, Capability::ChildSeeds).then_some(GENERATOR_7_LEVEL),
         opts_in_to(engine, Capability::HandlerCalls).then_some(GENERATOR_6_LEVEL),
         opts_in_to(engine, Capability::Handlers).then_some(GENERATOR_5_LEVEL),
         opts_in_to(engine, Capability::StableValues).then_some(GENERATOR_4_LEVEL),
@@ -272,6 +275,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         (matches!(resync::pending(engine, fetched), Ok(Some(_))), RESYNC_LEVEL, "The resync does not begin"),
         (opts_in_to(engine, Capability::Handlers), GENERATOR_5_LEVEL, "Generator 5 does not take effect"),
         (opts_in_to(engine, Capability::HandlerCalls), GENERATOR_6_LEVEL, "Generator 6 does not take effect"),
+        (opts_in_to(engine, Capability::ChildSeeds), GENERATOR_7_LEVEL, "Generator 7 does not take effect"),
         (excludes_paths(engine), BLOCKS_LEVEL, "snapshot.volume.exclude does not take effect"),
         (true, requested, "The annotation decree.dev/protocol-level does not take effect"),
     ];
@@ -401,7 +405,7 @@ pub(super) mod tests {
 
     use decree_wire::document::snapshots::Snapshots;
     use decree_wire::heartbeat::Trouble;
-    use decree_wire::hook::{GENERATOR_4, GENERATOR_5, GENERATOR_6};
+    use decree_wire::hook::{GENERATOR_4, GENERATOR_5, GENERATOR_6, GENERATOR_7};
     use decree_wire::pod::env::DETERMINISTIC;
     use decree_wire::settings::{HookSettings, TotalsSettings};
 
@@ -727,6 +731,21 @@ pub(super) mod tests {
         assert_eq!(
             [20, 21].map(|level| engine.settings_at("c", Some(level)).generator("opa")),
             [Some(5), Some(6)]
+        );
+    }
+
+    #[test]
+    fn generator_6_stays_in_effect_while_7_waits_for_its_level() {
+        let mut hook = HookSettings::default();
+        hook.generator = GENERATOR_7;
+        let mut engine = example();
+        engine.classes[0].settings.extensions.deterministic = Some(hook);
+        assert_eq!(next(&engine, &agents(&[22, 22]), Some(21)), (Some(22), None));
+        let (level, alert) = next(&engine, &agents(&[22, 21]), Some(21));
+        assert!(level == Some(21) && alert.unwrap().message.starts_with("Generator 7"));
+        assert_eq!(
+            [21, 22].map(|level| engine.settings_at("c", Some(level)).generator("opa")),
+            [Some(6), Some(7)]
         );
     }
 

@@ -33,6 +33,11 @@ def caller_stream(scope: Scope) -> Entropy:
     return entropy.for_caller(_caller()) if scope.request.capabilities.caller_entropy else entropy
 
 
+def job_stream(entropy: Entropy) -> Entropy:
+    """Returns the entropy for a draw by the calling code, which runs in a child process's job with this `entropy`."""
+    return entropy.for_caller(_caller())
+
+
 def _caller() -> str:
     frame = sys._getframe(2).f_back
     while frame is not None:

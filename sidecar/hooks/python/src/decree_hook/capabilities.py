@@ -5,7 +5,7 @@ This table is a stored format. A new version may add capabilities, but a release
 
 from __future__ import annotations
 
-GENERATORS = range(1, 7)
+GENERATORS = range(1, 8)
 
 
 class Capabilities:
@@ -40,6 +40,8 @@ class Capabilities:
         self.handler_calls = generator >= 6
         # Work in a child process gets real randomness, not the start-up sequence.
         self.real_child_entropy = generator >= 6
+        # Each job in a child process has a seed from its command instead.
+        self.child_seeds = generator >= 7
 
 
 # The keys are the versions as the sidecar writes them.

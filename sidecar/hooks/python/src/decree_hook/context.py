@@ -36,6 +36,8 @@ class Process:
     healthy = True
     # False during start-up, which ends with the first request.
     serving = False
+    # In a child process, the entropy of the job that a command has given it.
+    job_entropy: Entropy | None = None
     # True once a tracer has been imported.
     traced = False
     # The latest command, unless it may overlap with the next.
@@ -200,6 +202,7 @@ current: ContextVar[Scope | None] = ContextVar("decree_scope", default=None)
 
 # Forked workers would all repeat the command's next values, and would never see it finish.
 os.register_at_fork(after_in_child=lambda: current.set(None))
+os.register_at_fork(after_in_child=lambda: setattr(process, "job_entropy", None))
 
 
 def command_scope() -> Scope | None:

@@ -9,7 +9,7 @@ import os
 from contextvars import ContextVar
 
 from . import context
-from .callers import caller_stream
+from .callers import caller_stream, job_stream
 from .generator import Entropy, real_urandom
 from .patching import replace_builtins
 from .tracers import caller_scope
@@ -34,19 +34,25 @@ def for_import(module: str) -> Entropy:
 
 
 def for_simulation() -> Entropy:
-    """Returns the source of non-cryptographic values: the command, a fixed sequence, or real entropy."""
+    """Returns the source of non-cryptographic values: the command, its job, a fixed sequence, or real entropy."""
     scope = caller_scope()
     if scope is not None:
         return caller_stream(scope)
     if not context.process.serving:
         return _STARTUP
+    job = context.process.job_entropy
+    if job is not None and not importing.get():
+        return job_stream(job)
     return next(iter(importing.get() or ()), _REAL)
 
 
 def for_checkpoint() -> Entropy:
     """Like `for_simulation`, but returns the entropy from which that of each calling function is derived."""
     scope = caller_scope()
-    return for_simulation() if scope is None else context.stream(scope)
+    if scope is not None:
+        return context.stream(scope)
+    job = context.process.job_entropy
+    return for_simulation() if job is None or importing.get() else job
 
 
 def for_secrets() -> Entropy:

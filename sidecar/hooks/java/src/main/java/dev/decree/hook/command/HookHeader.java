@@ -6,7 +6,7 @@ import java.util.HexFormat;
 public final class HookHeader {
     public static final String NAME = "decree-hook";
     /** The generators that the response to the probe lists. */
-    public static final String GENERATORS = "1,2,3,4,5,6";
+    public static final String GENERATORS = "1,2,3,4,5,6,7";
 
     private static final int TOKEN_LENGTH = 64;
     private static final int MAX_TIME_DIGITS = 15;

@@ -20,7 +20,7 @@ class HookHeaderTest {
     private final HookHeader header = new HookHeader(TOKEN);
 
     @ParameterizedTest
-    @ValueSource(ints = {1, 2, 3, 4, 5, 6})
+    @ValueSource(ints = {1, 2, 3, 4, 5, 6, 7})
     void everyGeneratorIsAccepted(int generator) {
         Scope scope = delivery(generator + " 18446744073709551615 1234 E").scope();
         assertEquals("18446744073709551615", scope.command().position());
@@ -60,7 +60,7 @@ class HookHeaderTest {
             strings = {
                 "",
                 "probe p q",
-                "7 1 1 E",
+                "8 1 1 E",
                 ", 1 1 E",
                 "4 -1 1 E",
                 "4  1 E",

@@ -27,7 +27,7 @@ public final class Replica implements AutoCloseable {
 
     static final String PORT_PREFIX = "listening on ";
 
-    private static final int NEWEST_GENERATOR = 6;
+    private static final int NEWEST_GENERATOR = 7;
 
     private final HttpClient client =
             HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
