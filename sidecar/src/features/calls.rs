@@ -46,6 +46,7 @@ mod late;
 mod lookahead;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub(crate) use backtest::CallBudget;
 pub(crate) use command::{CommandCalls, Error};

@@ -18,6 +18,9 @@ pub(crate) const FILE_BYTES: usize = SLOTS * SLOT_BYTES;
 /// The sidecar's byte while it serves the handler's recorded calls.
 const CALLS_OPEN: u8 = b'C';
 const ENDED: u8 = b'E';
+/// How a record begins while its handler runs, and after that has ended with an exception.
+const RUNNING: [u8; 2] = *b"R ";
+const FAILED: [u8; 2] = *b"E!";
 
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -33,7 +36,7 @@ pub(crate) struct Slot {
     start: u64,
 }
 
-/// What the hook has written about a handler that has not ended.
+/// What the hook has written about a handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) process: String,
@@ -75,9 +78,18 @@ impl Slot {
 
     /// `None` unless a handler has started here, and has not ended.
     pub(crate) fn running(&self) -> Option<Record> {
+        self.record(RUNNING)
+    }
+
+    /// `None` unless a handler has ended here with an exception.
+    pub(crate) fn failed(&self) -> Option<Record> {
+        self.record(FAILED)
+    }
+
+    fn record(&self, state: [u8; 2]) -> Option<Record> {
         let mut bytes = [0; SLOT_BYTES - 1];
         self.table.file.read_exact_at(&mut bytes, self.offset()).ok()?;
-        let line = bytes.strip_prefix(b"R ")?.split(|byte| *byte == b'\n').next()?;
+        let line = bytes.strip_prefix(&state)?.split(|byte| *byte == b'\n').next()?;
         let mut fields = std::str::from_utf8(line).ok()?.split(' ').map(str::to_owned);
         Some(Record { process: fields.next()?, key: fields.next()?, label: fields.next()? })
     }

@@ -23,9 +23,12 @@ function recordStart(label, key) {
   write(label, `R ${THIS_PROCESS} ${key} ${label}\n`);
 }
 
-/** @param {string} label */
-function recordEnd(label) {
-  write(label, 'E');
+/**
+ * @param {string} label
+ * @param {boolean} hasFailed
+ */
+function recordEnd(label, hasFailed) {
+  write(label, hasFailed ? 'E!' : 'E');
 }
 
 /**

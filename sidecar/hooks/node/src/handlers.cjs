@@ -115,7 +115,7 @@ function track(label, key) {
 
 /** @param {Handler} handler */
 function remove(handler) {
-  if (running.delete(handler)) recordEnd(handler.label);
+  if (running.delete(handler)) recordEnd(handler.label, handler.work.hasFailed);
 }
 
 /**

@@ -24,13 +24,19 @@ const ROUTE_RULES = [
     // After an error in a route that has responded, Express destroys the connection. The next command may be on it.
     marker: 'after headers sent',
     pattern: () => code`(?<=after headers sent["'], ID\);? if \()<request>\.socket(?=\))`,
-    rewrite: (text, { request }) => `${text} && !${RUNTIME}.hasAnsweredCommand(${request})`,
+    rewrite: (text, { request }) => `${text} && !${RUNTIME}.failsAfterAnswer(${request})`,
   },
   {
     // Fastify's routes.
     marker: '.handler(',
     pattern: () => code`(?<=try \{ ID = )ID(?:\[ID\]|\.context)?\.handler\(ID, ID\)(?=;? \} catch)`,
     rewrite: passResult,
+  },
+  {
+    // Fastify only logs the exception of a route that has responded.
+    marker: '.handler(',
+    pattern: () => code`(?<=try \{ ID = [^;{}]{1,100}\.handler\(ID, ID\)\)?;? \} catch \(ID\) )\{(?![^;]{1,80}\.noteFailure\()`,
+    rewrite: () => `{${RUNTIME}.noteFailure();`,
   },
   {
     // Fastify's hooks, including `onResponse`.

@@ -2,7 +2,7 @@
 'use strict';
 
 const { isPromise } = require('node:util').types;
-const { currentWork } = require('./work.cjs');
+const { currentWork, noteFailure } = require('./work.cjs');
 
 /** Marks the request of a command whose handler is tracked. */
 const TRACKED = Symbol('decree.tracked');
@@ -52,12 +52,14 @@ function emitWithResults(emit, args) {
 }
 
 /**
- * Whether Express has given its whole response to `request`, which is a command with a tracked handler.
+ * Takes note of an error that has reached Express's final handler after the headers were sent. Returns whether the
+ * response is complete, and `request` is a command with a tracked handler.
  *
  * @param {any} request
  */
-function hasAnsweredCommand(request) {
+function failsAfterAnswer(request) {
+  noteFailure();
   return request[TRACKED] === true && request.res?.writableEnded === true;
 }
 
-module.exports = { TRACKED, emitWithResults, hasAnsweredCommand, routeResult };
+module.exports = { TRACKED, emitWithResults, failsAfterAnswer, routeResult };

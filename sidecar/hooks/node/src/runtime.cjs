@@ -5,10 +5,11 @@ const { randomInt } = require('node:crypto');
 const { branched } = require('./branches.cjs');
 const { forCaller } = require('./callers.cjs');
 const { countsFromEpoch } = require('./monotonic.cjs');
-const { hasAnsweredCommand, routeResult } = require('./routes.cjs');
+const { failsAfterAnswer, routeResult } = require('./routes.cjs');
 const { adaptBetterSqlite } = require('./sql-drivers.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { bind, currentContext, runIn } = require('./tracking.cjs');
+const { noteFailure } = require('./work.cjs');
 
 /** @typedef {import('./capabilities.cjs').Capability} Capability */
 
@@ -57,7 +58,8 @@ const runtime = {
   bind,
   branched,
   countsFromEpoch,
-  hasAnsweredCommand,
+  failsAfterAnswer,
+  noteFailure,
   routeResult,
 
   /** Returns the ID of a command's next LangGraph checkpoint, or `undefined` if LangGraph should generate it. */

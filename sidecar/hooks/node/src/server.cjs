@@ -14,6 +14,7 @@ const { patch, superOf } = require('./patch.cjs');
 const { TRACKED, emitWithResults } = require('./routes.cjs');
 const { coverConnections } = require('./sql-connections.cjs');
 const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
+const { noteFailure } = require('./work.cjs');
 
 /** @typedef {import('./header.cjs').CommandInstruction} CommandInstruction */
 /** @typedef {import('./work.cjs').Work} Work */
@@ -50,12 +51,22 @@ const ORDINARY = new Exchange(undefined);
 /** @param {string} token */
 function hookServers(token) {
   process.on('exit', endHandlersAtExit);
+  hookUncaughtErrors();
   hookHeaderParsing(Buffer.from(token, 'latin1'));
   hookMessageEvents(IncomingMessage.prototype, false);
   hookMessageEvents(ServerResponse.prototype, true);
   hookRequestEvents(Server.prototype);
   // A tracer that loaded first has wrapped the `emit` that HTTP servers inherited then.
   if (Object.hasOwn(HttpServer.prototype, 'emit')) hookRequestEvents(HttpServer.prototype);
+}
+
+/** An application may survive these. A listener for rejections would keep every application alive, so this wraps `emit`. */
+function hookUncaughtErrors() {
+  const parent = superOf(process);
+  /** @type {any} */ (process).emit = function emit(/** @type {unknown[]} */ ...args) {
+    if (args[0] === 'uncaughtExceptionMonitor' || args[0] === 'unhandledRejection') noteFailure();
+    return Reflect.apply(parent.emit, this, args);
+  };
 }
 
 /**
@@ -196,7 +207,10 @@ function startCommand({ version, position, time, entropy }, work, server, emit, 
     return hasListeners;
   } finally {
     // The application may survive the exception, and never respond. A rethrow would change how Node.js prints it.
-    if (hasThrown) work?.noteResponse(true);
+    if (hasThrown && work !== undefined) {
+      work.hasFailed = true;
+      work.noteResponse(true);
+    }
   }
 }
 

@@ -68,6 +68,12 @@ function currentWork() {
   return owner?.losesContext(id) ? owner : undefined;
 }
 
+/** Records that the running code's handler, if any, has failed. */
+function noteFailure() {
+  const work = currentWork();
+  if (work !== undefined) work.hasFailed = true;
+}
+
 /** What one handler has left to do. */
 class Work {
   /** The request's method and target. */
@@ -78,6 +84,8 @@ class Work {
    * @type {number | undefined}
    */
   onlyTimersSince;
+  /** Whether one of its promises was rejected, or an exception has escaped from it. */
+  hasFailed = false;
   #onEnd;
   /**
    * A command that ends with this handler.
@@ -246,7 +254,9 @@ class Work {
     const pending = [];
     for (const entry of this.#promises) {
       const promise = entry instanceof WeakRef ? entry.deref() : entry;
-      if (promise === undefined || !isPending(promise)) continue;
+      const state = promise && stateOf(promise);
+      this.hasFailed ||= state === 'rejected';
+      if (promise === undefined || state !== 'pending') continue;
       pending.push(entry instanceof WeakRef ? entry : new WeakRef(promise));
     }
     this.#promises = pending;
@@ -296,12 +306,12 @@ function disableHookSoon() {
  *
  * @param {Promise<unknown>} promise
  */
-function isPending(promise) {
+function stateOf(promise) {
   try {
-    return /^[^{]*\{\s+<pending>/.test(inspect(promise, INSPECT_OPTIONS));
+    return /^[^{]*\{\s+<(pending|rejected)>/.exec(inspect(promise, INSPECT_OPTIONS))?.[1] ?? 'fulfilled';
   } catch {
-    return false; // Only formatting a result can throw.
+    return 'fulfilled'; // Only formatting a result can throw.
   }
 }
 
-module.exports = { Work, currentWork };
+module.exports = { Work, currentWork, noteFailure };

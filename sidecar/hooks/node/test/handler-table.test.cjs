@@ -7,11 +7,11 @@ const path = require('node:path');
 const { test } = require('node:test');
 const { commandHeader, createHookDirectory, hookEnvironment, startReplica } = require('./support/replica.cjs');
 
-async function start(t) {
+async function start(t, program = undefined) {
   const directory = createHookDirectory();
   const file = path.join(directory, 'handlers');
   fs.writeFileSync(file, '....');
-  const replica = await startReplica(t, { env: hookEnvironment(directory), capturesErrors: true });
+  const replica = await startReplica(t, { program, env: hookEnvironment(directory), capturesErrors: true });
   return { replica, file };
 }
 
@@ -32,6 +32,46 @@ test('a missing table is reported once, and not created', async (t) => {
   assert.match(await replica.stopAndReadErrors(), /^decree: warning: the hook cannot record its handlers .*\n$/);
   assert.equal(fs.existsSync(file), false);
 });
+
+const ENDINGS = [
+  ['returns', 'E ', ({ respond }) => respond()],
+  ['catches its own error', 'E ', async ({ respond }) => {
+    respond();
+    await Promise.reject(new Error('late')).catch(() => {});
+  }],
+  ['throws at once', 'E!', ({ respond }) => {
+    respond();
+    throw new Error('late');
+  }],
+  ['is rejected', 'E!', async ({ respond }) => {
+    respond();
+    await new Promise((resolve) => setTimeout(resolve, 20));
+    throw new Error('late');
+  }],
+  ['throws in a timer', 'E!', ({ respond }) => {
+    respond();
+    setTimeout(() => JSON.parse(''), 20);
+  }],
+  ['leaves a promise that is rejected', 'E!', ({ respond }) => {
+    respond();
+    new Promise((resolve) => setTimeout(resolve, 20)).then(() => JSON.parse(''));
+  }],
+];
+
+for (const framework of ['http', 'express4', 'express5', 'fastify']) {
+  test(`${framework}: a record shows whether its handler has failed after its response`, async (t) => {
+    const { replica, file } = await start(t, path.join(__dirname, 'support/frameworks.cjs'));
+    const send = (label, route) => replica.send({
+      method: 'POST',
+      headers: { ...labelled(label), framework, route: encodeURIComponent(JSON.stringify([String(route), []])) },
+    });
+    for (const [name, state, route] of ENDINGS) {
+      assert.equal((await send('4.7', route)).status, 200, name);
+      await send('-', ({ respond }) => respond());
+      assert.equal(readTable(undefined, file).slice(4, 6), state, name);
+    }
+  });
+}
 
 const EXITS = [
   ['just after the response', 'E', ({ response }) => void response.on('finish', () => process.exit())],

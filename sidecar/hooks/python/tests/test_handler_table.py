@@ -26,13 +26,14 @@ def table(hook_directory, hooked_environment, monkeypatch):
     return path
 
 
-@pytest.mark.parametrize("action", ["wait", "fail-late"])
-def test_a_record_ends_with_its_handler_and_without_a_probe(client, table, action):
+@pytest.mark.parametrize(("action", "state"), [("wait", "E "), ("fail-late", "E!")])
+def test_a_record_ends_with_its_handler_and_without_a_probe(client, table, action, state):
     worker = client.probe().process
     client.send("first", action, label="256.7", generator=6)
     assert record(table) == f"R {worker} k 256.7\n"
     client.open_gate("first")
-    wait_until(lambda: record(table) == f"E {worker} k 256.7\n", "the record did not end")
+    wait_until(lambda: record(table)[0] == "E", "the record did not end")
+    assert record(table) == f"{state}{worker} k 256.7\n"
 
 
 def test_only_an_admitted_command_with_an_offset_has_a_record(table):
@@ -86,7 +87,7 @@ def test_an_interrupted_handler_ends_before_the_next_command(table, monkeypatch)
     interrupt_handler()
     assert record(table)[0] == "R"
     with handling(command_header("512.8")):
-        assert record(table)[0] == "E"
+        assert record(table)[:2] == "E!"
 
 
 def test_an_interrupted_handler_ends_if_the_process_stays(table, monkeypatch):

@@ -72,6 +72,8 @@ struct Occurrences {
     /// The first number in this attempt.
     first: u32,
     next: u32,
+    /// The highest value of `next` in any attempt.
+    made: u32,
     /// Set if the last of them has failed.
     failure: Option<FailedCall>,
 }
@@ -142,6 +144,7 @@ impl CommandCalls {
         let occurrences = state.occurrences.entry(hash.clone()).or_default();
         let id = CallId { hash, occurrence: occurrences.next };
         occurrences.next += 1;
+        occurrences.made = occurrences.made.max(occurrences.next);
         occurrences.failure = None;
         Ok(PendingCall { id, upstream, command: self })
     }
@@ -156,7 +159,7 @@ impl CommandCalls {
             // A request timeout may have responded for a handler that continues once it has its answer.
             ended.waited = Duration::ZERO;
         }
-        for Occurrences { first, next, failure } in state.occurrences.values_mut() {
+        for Occurrences { first, next, failure, .. } in state.occurrences.values_mut() {
             if let Some(failure) = failure.take()
                 && has_responded
             {
@@ -171,6 +174,15 @@ impl CommandCalls {
     /// Whether the command is being delivered again because this call failed.
     pub(super) fn awaits_upstream(&self, id: &CallId) -> bool {
         self.state.lock().occurrences.get(&id.hash).is_some_and(|occurrences| occurrences.first > 0)
+    }
+
+    /// Whether this replica's application has made the call, in any attempt.
+    pub(super) fn has_made(&self, id: &CallId) -> bool {
+        self.state
+            .lock()
+            .occurrences
+            .get(&id.hash)
+            .is_some_and(|occurrences| id.occurrence < occurrences.made)
     }
 
     pub(super) fn set_has_live_calls(&self) {

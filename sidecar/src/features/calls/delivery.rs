@@ -8,12 +8,13 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use super::command::Error;
+use super::watch::Watch;
 use super::{Calls, RecordedDelivery};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
 use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::{FailedCall, Recording};
 use crate::replica::ports::calls::{
-    AttemptCalls, CallRecords, DeliveryCalls, MissingCall, RecordedCalls, RunningHandler,
+    AttemptCalls, CallRecords, CallWatch, DeliveryCalls, MissingCall, RecordedCalls, RunningHandler,
 };
 
 #[async_trait]
@@ -65,6 +66,13 @@ impl DeliveryCalls for RecordedDelivery {
 
     fn extend(&self, handler: Arc<dyn RunningHandler>) {
         self.command.set_handler(Some(handler));
+    }
+
+    fn watch(&self) -> Option<Arc<dyn CallWatch>> {
+        if self.command.stored.is_some() {
+            return None;
+        }
+        Some(Arc::new(Watch::new(Arc::clone(&self.calls), Arc::clone(&self.command))))
     }
 
     fn last_wait(&self) -> Option<Instant> {

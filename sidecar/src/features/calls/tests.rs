@@ -376,6 +376,36 @@ async fn a_handler_calls_once_after_its_status_is_recorded_and_never_after_its_e
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_outlives_its_delivery_and_sees_renewals_missed_calls_and_the_end() {
+    let fixture = Fixture::new().await;
+    let [failed, healthy] = [(); 2].map(|()| begin_handler(&fixture.agent(None).calls, fixture.position));
+    for agent in [&failed, &healthy] {
+        fixture.call(agent, "q", 0).await.unwrap();
+    }
+    failed.end_attempt(true);
+    let watch = failed.watch().unwrap();
+    drop(failed);
+    let read = async || {
+        timeout(Duration::from_secs(5), watch.read_until_closed()).await.unwrap_err();
+        watch.activity()
+    };
+    let quiet = read().await;
+    assert!(!quiet.has_missed_call && !quiet.is_closed);
+    assert_eq!(read().await, quiet);
+
+    let during_call = async { [read().await, read().await] };
+    let (response, [claimed, renewed]) = tokio::join!(fixture.call(&healthy, "q", 60), during_call);
+    assert_eq!(response, Ok("q 2".into()));
+    assert!(quiet.last_note < claimed.last_note && claimed.last_note < renewed.last_note);
+    assert!(claimed.has_missed_call);
+
+    let content = Content::HandlersEnded(EndedHandlers::up_to(fixture.position));
+    fixture.log.append(&Note { agent: "a-1".into(), class: "a".into(), content }.entry()).await.unwrap();
+    watch.read_until_closed().await;
+    assert!(watch.activity().is_closed);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unmarked_call_belongs_to_a_held_command_as_soon_as_the_earlier_handler_ends() {
     let fixture = Fixture::new().await;
     let calls = Arc::clone(&fixture.agent(None).calls);

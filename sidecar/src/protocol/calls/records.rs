@@ -57,6 +57,8 @@ pub(crate) struct CommandRecords {
     pub(crate) is_finished: bool,
     /// Its handler has ended in some agent.
     pub(crate) has_handler_ended: bool,
+    /// The last claim, renewal or part of a response.
+    pub(crate) last_call_note: Option<Position>,
     /// Where its response is stopped, or `Some(None)` once an agent has read it to its end.
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
@@ -91,6 +93,11 @@ impl CommandRecords {
         self.claims.get(id)
     }
 
+    /// The calls that some agent has begun.
+    pub(crate) fn claimed(&self) -> impl Iterator<Item = &CallId> {
+        self.claims.keys()
+    }
+
     /// The status of the aborted response that is the command's outcome, or `Some(None)` once an agent has finished the
     /// command without one.
     pub(crate) fn aborted_status(&self) -> Option<Option<u16>> {
@@ -108,6 +115,7 @@ impl CommandRecords {
         span: CallSpan,
         entry: &Entry,
     ) {
+        self.last_call_note = Some(entry.position);
         match part {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
             Some(part) => self.add_part(id, caller, part),

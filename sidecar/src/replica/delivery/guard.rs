@@ -140,7 +140,13 @@ impl Lane {
             worker.lingering.lock().closing.fail(command.position());
         }
         let slot = command.slot.take();
-        let record = slot.as_ref().and_then(Slot::running).filter(|record| record.label == label);
+        let is_accepted = status.is_some_and(|status| status < 400);
+        let mut record = slot.as_ref().and_then(Slot::running);
+        // A handler that has already failed must not close the calls either.
+        if record.is_none() && has_calls && is_final && is_accepted {
+            record = slot.as_ref().and_then(Slot::failed);
+        }
+        let record = record.filter(|record| record.label == label);
         match slot.zip(record) {
             // The rules for a delivery in doubt apply instead.
             Some((slot, _)) if status.is_none() => slot.close(),
@@ -148,7 +154,7 @@ impl Lane {
                 // The late calls of a rejected attempt must not count as those of the next.
                 command.awaits_handlers = has_calls;
                 let calls = if has_calls && is_final { command.calls.take() } else { None };
-                worker.lingering.lock().add(command.position(), slot, record, calls);
+                worker.lingering.lock().add(command.position(), slot, record, is_accepted, calls);
                 worker.handler_lingers.notify_one();
             }
             None if has_calls && is_final => {

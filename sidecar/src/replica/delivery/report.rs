@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use decree_wire::heartbeat::reason;
+use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
@@ -80,7 +80,10 @@ impl Reporter {
     }
 
     pub(crate) fn call_not_recorded(&self, position: Position, request: &str, upstream: &str) {
-        let suspicion = diagnosis::call_not_recorded(position, request, upstream);
+        self.suspect(diagnosis::call_not_recorded(position, request, upstream));
+    }
+
+    pub(crate) fn suspect(&self, suspicion: Trouble) {
         self.findings.update(|findings| findings.suspect(suspicion));
     }
 

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::app::App;
 use crate::app::http::hook::clock::Replay;
@@ -23,6 +23,9 @@ use crate::replica::status::publisher::Publisher;
 const REAP_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between the probes for a worker whose handler has run for as long.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between the looks for a failed handler, and how long the log is then read for it at a time.
+const FAILURE_INTERVAL: Duration = Duration::from_millis(250);
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Replay for Publisher {
     fn is_replaying(&self) -> bool {
@@ -84,6 +87,7 @@ pub(super) async fn watch(state: &ReplicaState, app: &dyn App, report: &Reporter
         biased;
         never = reap(state, worker, app, report) => never,
         never = probe_processes(state, worker, app) => never,
+        never = follow_failed(worker) => never,
     }
 }
 
@@ -96,7 +100,7 @@ async fn reap(state: &ReplicaState, worker: &Worker, app: &dyn App, report: &Rep
     }
 }
 
-/// Returns whether any handler is still running.
+/// Returns whether any handler is still running, or has failed and keeps its calls open.
 fn reap_once(state: &ReplicaState, worker: &Worker, limit: Duration, report: &Reporter) -> bool {
     let mut lingering = worker.lingering.lock();
     lingering.reap();
@@ -104,13 +108,17 @@ fn reap_once(state: &ReplicaState, worker: &Worker, limit: Duration, report: &Re
         state.history.changed.notify_one();
     }
     let unrecorded = lingering.unrecorded_call.take();
+    let missed_call = lingering.failed.missed_call.take();
     let overdue =
         lingering.find(|handler| handler.is_overdue(limit)).map(|handler| handler.record.label.clone());
-    let is_any_running = !lingering.handlers().is_empty();
+    let is_any_left = !lingering.handlers().is_empty() || !lingering.failed.is_empty();
     drop(lingering);
 
     if let Some(call) = unrecorded {
         report.call_not_recorded(call.position, &call.request, &call.upstream);
+    }
+    if let Some(suspicion) = missed_call {
+        report.suspect(suspicion);
     }
     // The handlers of an application that has died stay in the table until it is rebuilt.
     if let Some(label) = overdue
@@ -119,7 +127,18 @@ fn reap_once(state: &ReplicaState, worker: &Worker, limit: Duration, report: &Re
         worker.handlers.lock().note_overdue();
         report.handler_overdue(&label, limit);
     }
-    is_any_running
+    is_any_left
+}
+
+/// Reads the notes about the calls of failed handlers. The replica may reach those only much later.
+async fn follow_failed(worker: &Worker) -> Infallible {
+    loop {
+        let oldest = worker.lingering.lock().failed.oldest_open();
+        match oldest {
+            Some(watch) => _ = timeout(FOLLOW_TIMEOUT, watch.read_until_closed()).await,
+            None => sleep(FAILURE_INTERVAL).await,
+        }
+    }
 }
 
 async fn probe_processes(state: &ReplicaState, worker: &Worker, app: &dyn App) -> Infallible {

@@ -54,6 +54,9 @@ pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
     /// Keeps the calls open after the command's final response, for as long as `handler` runs.
     fn extend(&self, handler: Arc<dyn RunningHandler>);
 
+    /// Follows what other agents do with the calls, also after this is dropped. `None` if a snapshot has them.
+    fn watch(&self) -> Option<Arc<dyn CallWatch>>;
+
     /// When the command last waited for a call. That is now if it still does.
     fn last_wait(&self) -> Option<Instant>;
 
@@ -70,6 +73,25 @@ pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
 /// A handler that goes on after its response.
 pub(crate) trait RunningHandler: Send + Sync + fmt::Debug {
     fn has_ended(&self) -> bool;
+}
+
+/// The calls of a command that makes no more in this replica.
+#[async_trait]
+pub(crate) trait CallWatch: Send + Sync + fmt::Debug {
+    /// Reads the log until the calls are closed. That also updates the activity of every other watch.
+    async fn read_until_closed(&self);
+
+    fn activity(&self) -> CallActivity;
+}
+
+/// What the log has shown so far about a command's calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CallActivity {
+    /// The last claim, renewal or response.
+    pub(crate) last_note: Option<Position>,
+    /// Another agent has made a call that this replica's application has not.
+    pub(crate) has_missed_call: bool,
+    pub(crate) is_closed: bool,
 }
 
 /// Each method waits until the log has the answer, and returns `None` if that part of the log is gone.

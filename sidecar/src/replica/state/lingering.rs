@@ -18,8 +18,11 @@ use crate::protocol::note::EndedHandlers;
 use crate::replica::diagnosis;
 use crate::replica::ports::calls::{DeliveryCalls, MissingCall, RunningHandler};
 
+mod failed;
 #[cfg(test)]
 mod tests;
+
+use failed::FailedHandlers;
 
 /// Limit on the handlers with open calls. Each holds its responses in memory, and needs a connection to the local API.
 const MAX_CALLING: usize = 128;
@@ -36,6 +39,8 @@ pub(crate) struct Handler {
     pub(crate) position: Position,
     pub(crate) record: Record,
     responded: Instant,
+    /// Its response was not an error.
+    is_accepted: bool,
     calls: Option<Box<dyn DeliveryCalls>>,
     slot: Arc<Slot>,
     /// Saves reading the slot again.
@@ -85,6 +90,7 @@ pub(crate) struct Lingering {
     table: Option<Arc<Table>>,
     /// Oldest first. Some may have ended since the last [`Self::reap`].
     handlers: Vec<Handler>,
+    pub(crate) failed: FailedHandlers,
     pub(crate) closing: Closing,
     /// Why the application lacks a handler's work.
     pub(crate) lost: Option<String>,
@@ -103,7 +109,7 @@ impl Lingering {
             if let Some(record) = slot.running()
                 && let Some(position) = handlers::position(&record.label)
             {
-                resumed.add(position, slot, record, None);
+                resumed.add(position, slot, record, false, None);
             }
         }
         resumed
@@ -120,6 +126,9 @@ impl Lingering {
     /// The slot for a new handler, if there is a table. Handlers that are overdue after `limit` make room.
     pub(crate) fn reserve(&mut self, limit: Duration) -> Result<Option<Slot>, Full> {
         let Some(table) = self.table.clone() else { return Ok(None) };
+        if self.failed.is_full() {
+            return Err(Full);
+        }
         if self.handlers.len() >= MAX_CALLING {
             self.reap();
             if self.calling().filter(|handler| !handler.is_overdue(limit)).count() >= MAX_CALLING {
@@ -140,6 +149,7 @@ impl Lingering {
         position: Position,
         slot: Slot,
         record: Record,
+        is_accepted: bool,
         calls: Option<Box<dyn DeliveryCalls>>,
     ) {
         let slot = Arc::new(slot);
@@ -151,6 +161,7 @@ impl Lingering {
             position,
             record,
             responded: Instant::now(),
+            is_accepted,
             calls,
             slot,
             was_seen_ended: Cell::new(false),
@@ -175,8 +186,19 @@ impl Lingering {
                 }
                 None => {}
             }
+            // Frameworks also make error responses from exceptions. The history shows whether other agents had those.
+            if handler.is_accepted
+                && handler.slot.failed().is_some()
+                && let Some(watch) = calls.watch()
+            {
+                self.failed.add(position, handler.record.label.clone(), Arc::clone(&handler.slot), watch);
+                continue;
+            }
             handler.slot.close();
             self.closing.end(position, handler.age());
+        }
+        for command in self.failed.release() {
+            self.closing.end(command, Duration::ZERO);
         }
     }
 
@@ -203,9 +225,14 @@ impl Lingering {
         self.handlers.iter().filter(|handler| handler.calls.is_some())
     }
 
+    /// The commands whose calls this agent must not close.
+    fn unfinished(&self) -> impl Iterator<Item = Position> {
+        self.calling().map(|handler| handler.position).chain(self.failed.commands())
+    }
+
     /// The commands about whose calls the log will have more.
     pub(crate) fn open_calls(&self) -> BTreeSet<Position> {
-        self.calling().map(|handler| handler.position).chain(self.closing.imminent()).collect()
+        self.unfinished().chain(self.closing.imminent()).collect()
     }
 
     /// See [`Closing::due`].
@@ -218,6 +245,6 @@ impl Lingering {
         if self.lost.is_some() {
             return None;
         }
-        self.closing.due(next, self.calling().map(|handler| handler.position).collect(), delay, is_draining)
+        self.closing.due(next, self.unfinished().collect(), delay, is_draining)
     }
 }

@@ -17,10 +17,13 @@ const TIMEOUT_MS = 60_000;
 /** The runtime under test, which may be too old to run the tests themselves. */
 const NODE = process.env.DECREE_TEST_NODE ?? process.execPath;
 
+const directories = [];
+process.once('exit', () => directories.forEach((directory) => fs.rmSync(directory, { recursive: true, force: true })));
+
 /** Creates the directory that the sidecar would. Its path contains a space, and it is removed at exit. */
 function createHookDirectory() {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'decree hook '));
-  process.once('exit', () => fs.rmSync(directory, { recursive: true, force: true }));
+  directories.push(directory);
   fs.cpSync(path.join(__dirname, '../../src'), path.join(directory, 'node'), { recursive: true });
   fs.mkdirSync(path.join(directory, 'status'));
   fs.writeFileSync(path.join(directory, 'token'), TOKEN);

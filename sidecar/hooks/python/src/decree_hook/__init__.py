@@ -68,6 +68,7 @@ PATCHES = {
     "langgraph.checkpoint.base.id": "libraries.langgraph_ids:patch_checkpoint_ids",
     "http.server": "servers.http_server:patch_http_server",
     "wsgiref.handlers": "servers.http_server:patch_wsgiref",
+    "werkzeug.serving": "servers.http_server:patch_werkzeug",
     "gunicorn.util": "servers.wsgi:patch_gunicorn_seed",
     "gunicorn.http.wsgi": "servers.wsgi:patch_gunicorn_environ",
     "gunicorn.workers.sync": "servers.wsgi:patch_gunicorn_worker",

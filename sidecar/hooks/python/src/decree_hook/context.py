@@ -216,6 +216,13 @@ def command_scope() -> Scope | None:
     return None
 
 
+def note_failure() -> None:
+    """Records that the server has caught an exception of the current request's handler."""
+    scope = current.get()
+    if scope is not None and scope.request.handler is not None:
+        scope.request.handler.has_failed = True
+
+
 # The entropy of the job that each thread runs. gevent makes `get_ident` identify a greenlet.
 _jobs: dict[int, Entropy] = {}
 

@@ -28,8 +28,8 @@ class HandlerTable:
         offset = int(match[1])
         return offset if self._write(f"R {identity.own()} {key} {label}\n".encode(), offset) else None
 
-    def write_end(self, offset: int) -> None:
-        self._write(b"E", offset)
+    def write_end(self, offset: int, has_failed: bool) -> None:
+        self._write(b"E!" if has_failed else b"E", offset)
 
     def _write(self, data: bytes, offset: int) -> bool:
         try:

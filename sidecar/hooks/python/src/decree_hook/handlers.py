@@ -32,7 +32,7 @@ EXIT_DELAY = 5.0
 class Handler:
     """One attempt at a command. A retry has the same label, but is another handler."""
 
-    __slots__ = ("key", "label", "offset")
+    __slots__ = ("has_failed", "key", "label", "offset")
 
     def __init__(self, label: str | None, key: str) -> None:
         # None if the handler is not tracked. It can then be blocked, but blocks nothing.
@@ -40,6 +40,8 @@ class Handler:
         self.key = key
         # The place of its record in the handler table, if it has one.
         self.offset: int | None = None
+        # True if a server has caught the handler's exception before the handler ends.
+        self.has_failed = False
 
 
 class Registry:
@@ -90,7 +92,7 @@ class Registry:
             self.start(handler)
 
     def end(self, handler: Handler) -> None:
-        """Does nothing if `handler` is not running.
+        """Does nothing if `handler` is not running. It has failed if an exception is passing through the caller.
 
         An exiting server interrupts a handler with an exception such as `SystemExit` or `CancelledError`. The table
         must then show that work was lost. An application can also raise these and go on, so the end is only put off:
@@ -105,7 +107,7 @@ class Registry:
                     needs_timer = not self._interrupted
                     self._interrupted.append(handler.offset)
                 else:
-                    self._table.write_end(handler.offset)
+                    self._table.write_end(handler.offset, has_failed=handler.has_failed or error is not None)
             self._unblock(handler)
             interrupted = self._interrupted
         if needs_timer:
@@ -128,7 +130,7 @@ class Registry:
     def _write_ends(self, offsets: list[int]) -> None:
         with self._lock:
             while offsets:
-                self._table.write_end(offsets.pop())
+                self._table.write_end(offsets.pop(), has_failed=True)
 
     def _blockers(self, key: str) -> list[Handler]:
         if key == ANY_KEY:

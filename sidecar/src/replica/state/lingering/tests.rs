@@ -3,18 +3,29 @@
 use std::os::unix::fs::FileExt;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 
+use super::failed::{MAX_FAILED, SILENCE};
 use super::*;
 use crate::hook::table::{FILE_BYTES, SLOTS};
 use crate::protocol::calls::FailedCall;
-use crate::replica::ports::calls::AttemptCalls;
+use crate::replica::ports::calls::{AttemptCalls, CallActivity, CallWatch};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Calls of which one is always pending, and one has no record.
-#[derive(Debug)]
-struct WaitingCalls;
+#[derive(Debug, Default)]
+struct WaitingCalls(Arc<Mutex<CallActivity>>);
+
+#[async_trait]
+impl CallWatch for Mutex<CallActivity> {
+    async fn read_until_closed(&self) {}
+
+    fn activity(&self) -> CallActivity {
+        *self.lock()
+    }
+}
 
 #[async_trait]
 impl DeliveryCalls for WaitingCalls {
@@ -23,6 +34,10 @@ impl DeliveryCalls for WaitingCalls {
     fn close(&self) {}
 
     fn extend(&self, _: Arc<dyn RunningHandler>) {}
+
+    fn watch(&self) -> Option<Arc<dyn CallWatch>> {
+        Some(self.0.clone())
+    }
 
     fn last_wait(&self) -> Option<Instant> {
         Some(Instant::now())
@@ -42,11 +57,14 @@ impl DeliveryCalls for WaitingCalls {
 struct Pod {
     file: NamedTempFile,
     lingering: Lingering,
+    /// Whether its application responds with a success.
+    accepts: bool,
 }
 
 impl Pod {
     fn new() -> Self {
-        let mut pod = Self { file: NamedTempFile::new().unwrap(), lingering: Lingering::default() };
+        let mut pod =
+            Self { file: NamedTempFile::new().unwrap(), lingering: Lingering::default(), accepts: true };
         pod.file.as_file().set_len(FILE_BYTES as u64).unwrap();
         pod.restart_sidecar();
         pod
@@ -63,12 +81,30 @@ impl Pod {
         let line = format!("R worker {key} {offset}.1:{position}:POST%20/jobs\n");
         self.file.as_file().write_all_at(line.as_bytes(), offset).unwrap();
         let record = slot.running().unwrap();
-        self.lingering.add(Position(position), slot, record, calls);
+        self.lingering.add(Position(position), slot, record, self.accepts, calls);
         offset
     }
 
     fn end(&self, offset: u64) {
         self.file.as_file().write_all_at(b"E", offset).unwrap();
+    }
+
+    /// Lets a handler fail after its response. Returns what the log shows about its calls.
+    fn fail(&mut self, position: u64) -> Arc<Mutex<CallActivity>> {
+        let activity = Arc::<Mutex<CallActivity>>::default();
+        let offset = self.respond(position, ANY_KEY, Some(Box::new(WaitingCalls(Arc::clone(&activity)))));
+        self.file.as_file().write_all_at(b"E!", offset).unwrap();
+        self.lingering.reap();
+        activity
+    }
+
+    /// The first few commands whose calls this agent closes after `time`.
+    async fn closed_after(&mut self, time: Duration) -> Vec<u64> {
+        self.lingering.reap();
+        tokio::time::advance(time).await;
+        self.lingering.reap();
+        let note = self.lingering.due_note(Position(u64::MAX), Duration::ZERO, false).unwrap_or_default();
+        (1..9).filter(|command| note.includes(Position(*command))).collect()
     }
 }
 
@@ -107,14 +143,14 @@ fn only_a_worker_that_ends_within_a_handler_loses_the_state_until_the_rebuild() 
 #[test]
 fn a_handler_whose_calls_missed_the_sidecar_loses_the_state_and_closes_nothing() {
     let mut pod = Pod::new();
-    let served = pod.respond(1, ANY_KEY, Some(Box::new(WaitingCalls)));
+    let served = pod.respond(1, ANY_KEY, Some(Box::new(WaitingCalls::default())));
     pod.end(served);
     pod.lingering.reap();
     assert_eq!(pod.lingering.unrecorded_call.take().unwrap().request, "POST /jobs");
     pod.restart_sidecar();
     assert_eq!(pod.lingering.lost, None);
 
-    let interrupted = pod.respond(2, ANY_KEY, Some(Box::new(WaitingCalls)));
+    let interrupted = pod.respond(2, ANY_KEY, Some(Box::new(WaitingCalls::default())));
     pod.end(interrupted);
     pod.restart_sidecar();
     pod.lingering.closing.end(Position(2), Duration::ZERO);
@@ -132,10 +168,76 @@ async fn overdue_handlers_make_room_but_those_that_wait_for_calls_do_not() {
     tokio::time::advance(LIMIT).await;
     let calling: Vec<_> = (1000..)
         .take(MAX_CALLING)
-        .map(|position| pod.respond(position, ANY_KEY, Some(Box::new(WaitingCalls))))
+        .map(|position| pod.respond(position, ANY_KEY, Some(Box::new(WaitingCalls::default()))))
         .collect();
     tokio::time::advance(LIMIT).await;
     assert!(pod.lingering.reserve(LIMIT).is_err());
     pod.end(calling[0]);
+    assert!(pod.lingering.reserve(LIMIT).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_fails_in_every_replica_is_closed_after_a_silence() {
+    let mut pod = Pod::new();
+    pod.fail(1);
+    let succeeded = pod.respond(2, ANY_KEY, Some(Box::new(WaitingCalls::default())));
+    pod.end(succeeded);
+    assert_eq!(pod.closed_after(SILENCE * 3 / 4).await, [2]);
+    assert_eq!(pod.lingering.open_calls(), [Position(1)].into());
+    assert_eq!(pod.closed_after(SILENCE / 4).await, [1, 2]);
+    assert_eq!(pod.lingering.failed.missed_call, None);
+    pod.restart_sidecar();
+    assert_eq!(pod.lingering.lost, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_calls_of_other_replicas_keep_a_failed_command_and_later_ones_open() {
+    let mut pod = Pod::new();
+    let [_, second, _] = [1, 2, 3].map(|position| pod.fail(position));
+    for note in 10..20 {
+        *second.lock() =
+            CallActivity { last_note: Some(Position(note)), has_missed_call: true, is_closed: false };
+        assert!(pod.closed_after(SILENCE / 2).await.iter().all(|command| *command == 1));
+    }
+    let report = pod.lingering.failed.missed_call.take().unwrap();
+    assert!(report.message.contains("position 2 (POST /jobs) failed"), "{report:?}");
+
+    second.lock().is_closed = true;
+    assert_eq!(pod.closed_after(Duration::ZERO).await, [1, 2]);
+    assert_eq!(pod.closed_after(SILENCE).await, [1, 2, 3]);
+    assert!(pod.lingering.failed.is_empty() && pod.lingering.failed.missed_call.is_none());
+}
+
+#[test]
+fn a_sidecar_that_restarts_while_a_failed_command_is_open_closes_nothing() {
+    let mut pod = Pod::new();
+    let [_, second] = [1, 2].map(|position| pod.fail(position));
+    second.lock().is_closed = true;
+    pod.lingering.reap();
+    pod.restart_sidecar();
+    pod.lingering.closing.end(Position(2), Duration::ZERO);
+    assert_eq!(pod.lingering.due_note(Position(9), Duration::ZERO, false), None);
+}
+
+#[test]
+fn an_exception_with_an_error_response_is_not_followed() {
+    let mut pod = Pod::new();
+    pod.accepts = false;
+    pod.fail(1);
+    assert!(pod.lingering.failed.is_empty() && !pod.lingering.closing.is_idle());
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_many_failures_hold_a_replica_back_only_if_the_others_do_better() {
+    let mut pod = Pod::new();
+    let activities: Vec<_> = (1..).take(MAX_FAILED + 1).map(|position| pod.fail(position)).collect();
+    assert_eq!(pod.closed_after(Duration::ZERO).await, [1]);
+    assert!(pod.lingering.reserve(LIMIT).is_ok());
+
+    activities[1].lock().has_missed_call = true;
+    pod.lingering.reap();
+    assert!(pod.lingering.reserve(LIMIT).is_err());
+    activities[1].lock().is_closed = true;
+    pod.lingering.reap();
     assert!(pod.lingering.reserve(LIMIT).is_ok());
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..context import Request, Scope, current, run_in
+from ..context import Request, Scope, current, note_failure, run_in
 from ..patching import replaces
 from . import HEADER, Blocked, Reply, begin, end, finish, leave
 from .holding import hold_task
@@ -39,7 +39,7 @@ async def _drain(request: Any) -> None:
 
 def patch_aiohttp(module: Any) -> None:
     cls = module.RequestHandler
-    real_handle, real_log = cls._handle_request, cls.log_access
+    real_handle, real_log, real_error = cls._handle_request, cls.log_access, cls.handle_error
 
     async def intercept(self: Any, incoming: Any, start_time: object, handler: Any, outcome: Reply | Blocked) -> Any:
         """Holds or answers the request in place of its handler, where aiohttp reports a lost connection to it."""
@@ -73,6 +73,11 @@ def patch_aiohttp(module: Any) -> None:
             return await real_handle(self, incoming, start_time, handler)
         finally:
             end(request, token)
+
+    @replaces(cls, "handle_error")
+    def handle_error(*args: Any, **kwargs: Any) -> Any:
+        note_failure()
+        return real_error(*args, **kwargs)
 
     @replaces(cls, "log_access")
     def log_access(*args: Any, **kwargs: Any) -> Any:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from ..context import current, run_in
+from ..context import current, note_failure, run_in
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -42,6 +42,7 @@ def keep_connection_after_failure(application: Application) -> Application:
         except Exception as error:
             if not is_complete:
                 raise
+            note_failure()
             logger = sys.modules["logging"].getLogger("uvicorn.error")
             run_in(None, logger.error, "Exception in ASGI application\n", exc_info=error)
 

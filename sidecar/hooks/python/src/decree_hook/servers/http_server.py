@@ -5,7 +5,9 @@ Subclasses replace every step of handling a request except parsing it, so the sc
 
 from __future__ import annotations
 
-from ..context import Scope, current
+import sys
+
+from ..context import Scope, current, note_failure
 from ..patching import replaces
 from . import DRAIN_SIZE, HEADER, Blocked, Reply, begin, finish
 from .holding import hold_thread
@@ -32,6 +34,17 @@ def _end_after(cls: Any, name: str, handler_attribute: str | None = None) -> Non
             return original(self, *args, **kwargs)
         finally:
             _end(getattr(self, handler_attribute, None) if handler_attribute else self)
+
+
+def _note_failure_in(cls: Any, name: str) -> None:
+    """Patches a method that the server calls while it handles the application's exception."""
+    original = getattr(cls, name)
+
+    @replaces(cls, name)
+    def method(*args: Any, **kwargs: Any) -> Any:
+        if sys.exc_info()[1] is not None:
+            note_failure()
+        return original(*args, **kwargs)
 
 
 def _skip(stream: BinaryIO, size: int) -> None:
@@ -94,3 +107,8 @@ def patch_http_server(module: Any) -> None:
 
 def patch_wsgiref(module: Any) -> None:
     _end_after(module.BaseHandler, "run", "request_handler")
+    _note_failure_in(module.BaseHandler, "log_exception")
+
+
+def patch_werkzeug(module: Any) -> None:
+    _note_failure_in(module.BaseWSGIServer, "log")

@@ -17,6 +17,7 @@ public final class Handler {
     private boolean wasCalled;
     private boolean isComplete;
     private boolean hasEnded;
+    private boolean hasFailed;
     /** A command that ends with this handler, or null. */
     private Command command;
     /** Null once the request is complete, so that a server's objects are not kept alive. */
@@ -40,6 +41,15 @@ public final class Handler {
             }
         }
         registry.remove(this);
+    }
+
+    /** Records that the application has thrown an exception. */
+    synchronized void noteFailure() {
+        hasFailed = true;
+    }
+
+    synchronized boolean hasFailed() {
+        return hasFailed;
     }
 
     /** Makes a command last until this handler ends. */

@@ -22,6 +22,22 @@ public final class HandlerCalls {
         return Advice.around(enter, call(HandlerCalls.class, "exit"), call(HandlerCalls.class, "fail"));
     }
 
+    /** Returns advice for a method within such a call, whose exceptions the server catches before the call ends. */
+    public static Advice notingFailure() {
+        Call nothing = call(HandlerCalls.class, "ignore");
+        return Advice.around(nothing, nothing, call(HandlerCalls.class, "noteFailure"));
+    }
+
+    public static void ignore() {}
+
+    /** Records that the application has thrown an exception in the innermost call. */
+    public static void noteFailure() {
+        Frame frame = TOP.get();
+        if (frame != null && frame.handler() != null) {
+            frame.handler().noteFailure();
+        }
+    }
+
     /** Begins a call. The handler is null for a request that is not tracked. */
     public static void enter(Handler handler) {
         Frame parent = TOP.get();
@@ -51,6 +67,7 @@ public final class HandlerCalls {
     public static void fail() {
         Frame frame = TOP.get();
         if (frame != null && frame.handler() != null) {
+            frame.handler().noteFailure();
             frame.handler().complete();
         }
         exit();

@@ -28,8 +28,8 @@ final class HandlerTable {
         write(command.label(), fields.concat("\n"));
     }
 
-    void recordEnd(String label) {
-        write(label, "E");
+    void recordEnd(String label, boolean hasFailed) {
+        write(label, hasFailed ? "E!" : "E");
     }
 
     private void write(String label, String text) {

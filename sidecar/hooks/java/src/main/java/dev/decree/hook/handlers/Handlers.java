@@ -70,7 +70,7 @@ public final class Handlers {
         try {
             if (running.remove(handler)) {
                 handler.end();
-                table.recordEnd(handler.label());
+                table.recordEnd(handler.label(), handler.hasFailed());
             }
             unblocked.signalAll();
         } finally {

@@ -12,6 +12,7 @@ import static dev.decree.hook.bytecode.Rule.optionalRule;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.scoped;
 import static dev.decree.hook.handlers.HandlerCalls.inHandler;
+import static dev.decree.hook.handlers.HandlerCalls.notingFailure;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Operand;
@@ -54,6 +55,10 @@ public final class Jetty {
             String asyncContext = String.join("/", "org/eclipse/jetty", servletPackage, "AsyncContextState");
             rules.add(rule(asyncContext, "start(Runnable)", Tasks.BIND_RUNNABLE));
         }
+        for (String servletPackage : List.of("servlet", "ee8/servlet", "ee9/servlet", "ee10/servlet", "ee11/servlet")) {
+            String holder = String.join("/", "org/eclipse/jetty", servletPackage, "ServletHolder");
+            rules.add(optionalRule(holder, "handle(..)", notingFailure()));
+        }
         return rules;
     }
 
@@ -70,7 +75,8 @@ public final class Jetty {
                 rule(SERVER + "HttpChannelOverHttp", "recycle()", before(call(Requests.class, "end", connection))),
                 rule(SERVER + "HttpChannel", "handle()", admit, inCall, inChannel)
                         .optional(),
-                rule(SERVER + "Server", "handle(HttpChannel)", respond).optional());
+                rule(SERVER + "Server", "handle(HttpChannel)", respond, notingFailure())
+                        .optional());
     }
 
     private static List<Rule> rulesFrom12() {
@@ -92,7 +98,7 @@ public final class Jetty {
                         inHandler(call(Jetty.class, "enterHandlerCall", OUTER)),
                         scoped(call(Jetty.class, "enterHandler", OUTER))),
                 rule(state + "$ChannelRequest", "demand(Runnable)", bindDemand),
-                rule(SERVER + "Server", "handle(Request, Response, Callback)", respond)
+                rule(SERVER + "Server", "handle(Request, Response, Callback)", respond, notingFailure())
                         .optional(),
                 // An asynchronous servlet is dispatched again through these.
                 rule("org/eclipse/jetty/ee8/nested/HttpChannel", "handle()", inCall, inChannel),

@@ -8,6 +8,7 @@ import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.scoped;
 import static dev.decree.hook.handlers.HandlerCalls.inHandler;
+import static dev.decree.hook.handlers.HandlerCalls.notingFailure;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
@@ -49,6 +50,8 @@ public final class Tomcat {
                         inCall,
                         inRequest),
                 rule(ADAPTER, "asyncDispatch(..)", inCall, inRequest),
+                rule("org/apache/catalina/core/ApplicationFilterChain", "doFilter(..)", notingFailure())
+                        .optional(),
                 rule("org/apache/coyote/Request", "recycle()", before(call(Requests.class, "end", THIS))),
                 rule(ASYNC_CONTEXT, "<init>(Request)", before(call(Tomcat.class, "notePort", argument(0))))
                         .optional(),
