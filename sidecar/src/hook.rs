@@ -10,6 +10,7 @@ pub(crate) mod warnings;
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -24,6 +25,8 @@ const TOKEN: &str = "token";
 const WORKER: &str = "worker.json";
 /// See [`table`].
 const HANDLERS: &str = "handlers";
+/// The addresses of this agent's proxy.
+const ADDRESSES: &str = "addresses";
 /// The hook reports here that it was loaded, whichever user the application runs as.
 const STATUS: &str = "status";
 /// The report in [`STATUS`]: empty, or the reason why the hook cannot run.
@@ -77,6 +80,20 @@ pub fn uninstall(run: &Path) -> io::Result<()> {
     match fs::remove_dir_all(run.join(DIRECTORY)) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         result => result,
+    }
+}
+
+/// Tells the hook in `run`, if there is one, where this agent's proxy listens. `pod_ip` is the pod's own address.
+pub(crate) fn publish_proxy(run: &Path, proxy: SocketAddr, pod_ip: &str) {
+    let Some(hook) = Installed::find(run) else { return };
+    let port = proxy.port();
+    let mut addresses = vec![proxy.to_string()];
+    if proxy.ip().is_unspecified() {
+        addresses.push(format!("localhost:{port}"));
+        addresses.extend(pod_ip.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port).to_string()));
+    }
+    if let Err(error) = replace_file(&hook.directory.join(ADDRESSES), addresses.join(",").as_bytes()) {
+        tracing::error!(%error, "cannot tell the hook the proxy's address; a handler's barrier read may wait for itself");
     }
 }
 
@@ -200,6 +217,19 @@ mod tests {
         uninstall(run.path()).unwrap();
         uninstall(run.path()).unwrap();
         assert!(Installed::find(run.path()).is_none());
+    }
+
+    #[test]
+    fn the_hook_learns_only_the_addresses_on_which_the_proxy_listens() {
+        let run = tempfile::tempdir().unwrap();
+        let published = |proxy: &str| {
+            publish_proxy(run.path(), proxy.parse().unwrap(), "fd00::5");
+            fs::read_to_string(run.path().join("hook/addresses")).ok()
+        };
+        assert_eq!(published("[::]:7072"), None);
+        install(run.path(), Runtime::Node).unwrap();
+        assert_eq!(published("[::]:7072").unwrap(), "[::]:7072,localhost:7072,[fd00::5]:7072");
+        assert_eq!(published("10.0.0.1:80").unwrap(), "10.0.0.1:80");
     }
 
     #[test]

@@ -209,6 +209,7 @@ async fn start_listeners(
     let api_listener = listen(locations.api).await?;
     let health_listener = listen(locations.health).await?;
     let proxy_listener = listen(locations.replicate).await?;
+    crate::hook::publish_proxy(&locations.run, locations.replicate, &agent.pod().ip);
     let socket_listener = listen_unix(&locations.socket())?;
     let local_limits = Limits::new(FileBudget::of_process().local_connections);
     tasks.add("api", serve(api_listener, local, local_limits, stop.clone()));

@@ -317,13 +317,15 @@ async fn supervise(
         let _stop_all = stop.clone().drop_guard();
         upstream.keep(process?, &agents_stopped).await
     };
-    let keep_agent = async |(agent, launch)| {
+    let keep_agent = async |(agent, class): (&Agent, &Class<'_>)| {
         let _stop_all = stop.clone().drop_guard();
-        Supervisor::new(agent, launch, start_timeout, options.verbose).run(stop).await
+        let addresses = class.agents.iter().map(|agent| agent.proxy).chain([class.front]).collect();
+        let supervisor = Supervisor::new(agent, class.launch, start_timeout, options.verbose);
+        supervisor.with_class_addresses(addresses).run(stop).await
     };
     let keep_agents = async {
         let _stopped = agents_stopped.clone().drop_guard();
-        let agents = classes.iter().flat_map(|class| class.agents.iter().map(|agent| (agent, class.launch)));
+        let agents = classes.iter().flat_map(|class| class.agents.iter().map(move |agent| (agent, class)));
         join_all(agents.map(keep_agent)).await
     };
     let (upstreams, agents) =

@@ -101,8 +101,13 @@ pub(crate) fn complete_patch<E: Borrow<DecisionEngine>>(
     let engine = engines.iter().map(Borrow::borrow).find(|engine| engine.name_any() == injection.engine);
     let agent =
         engine.and_then(|engine| engine.spec.agents.iter().find(|agent| agent.class == injection.class));
-    if let Some(hook) = agent.and_then(|agent| agent.app.deterministic.as_ref()) {
-        patch.0.extend(patch::load_hook(pod, injection, hook).0);
+    if let Some(agent) = agent
+        && let Some(settings) = &agent.app.deterministic
+    {
+        let service = agent.replicate.as_ref().and_then(|replicate| replicate.service.as_ref());
+        let namespace = engine.and_then(ResourceExt::namespace).unwrap_or_default();
+        let addresses = service.map(|service| hook::service_addresses(service, &namespace));
+        patch.0.extend(patch::load_hook(pod, injection, settings, addresses.as_deref()).0);
     }
     if agent.is_some_and(service_account::is_needed) {
         patch.0.extend(patch::mount_service_account(pod).0);

@@ -3,10 +3,11 @@
 mod conflicts;
 
 use std::env::{self, VarError};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use decree_wire::hook::Runtime;
+use decree_wire::hook::{ADDRESSES_VARIABLE, Runtime};
 
 use super::agent::Agent;
 use super::spec::LocalSpec;
@@ -23,6 +24,18 @@ pub(super) fn install(agent: &Agent, runtime: Runtime) -> Result<Vec<(&'static s
     let unset = runtime.defaults().iter().filter(|(name, _)| env::var_os(name).is_none());
     let defaults = unset.map(|(name, value)| (*name, (*value).to_owned()));
     Ok(defaults.chain([(runtime.variable(), runtime.value(directory, &existing))]).collect())
+}
+
+/// The variable that tells the hook which `addresses` lead to its class. It keeps those of the inherited value.
+pub(super) fn class_addresses(addresses: &[SocketAddr]) -> (&'static str, String) {
+    let mut listed = Vec::from_iter(env::var(ADDRESSES_VARIABLE).ok());
+    for address in addresses {
+        listed.push(address.to_string());
+        if address.ip().is_unspecified() {
+            listed.push(format!("localhost:{}", address.port()));
+        }
+    }
+    (ADDRESSES_VARIABLE, listed.join(","))
 }
 
 /// Warnings about the project's own values of the variable that loads the hook.

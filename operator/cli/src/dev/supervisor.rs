@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::OsString;
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -44,6 +44,8 @@ pub(super) struct Supervisor<'a> {
     backoff: RefCell<ExponentialBackoff>,
     /// If set, nothing is restarted, and this gets the reason why the application ended.
     exit: Option<&'a OnceCell<String>>,
+    /// The addresses of the class's front and proxies.
+    class_addresses: Vec<SocketAddr>,
 }
 
 impl<'a> Supervisor<'a> {
@@ -56,7 +58,12 @@ impl<'a> Supervisor<'a> {
             has_listened: false.into(),
             backoff: restart_delays().into(),
             exit: None,
+            class_addresses: Vec::new(),
         }
+    }
+
+    pub(super) fn with_class_addresses(self, class_addresses: Vec<SocketAddr>) -> Self {
+        Self { class_addresses, ..self }
     }
 
     /// When the application ends, its sidecar keeps running and `exit` says why. The sidecar's exit is an error.
@@ -67,7 +74,10 @@ impl<'a> Supervisor<'a> {
     /// Each round corresponds to a pod. The Raft log outlives it, but the replica's journal does not.
     pub(super) async fn run(&self, stop: &CancellationToken) -> Result<()> {
         let hook = self.launch.hook.map(|runtime| hook::install(self.agent, runtime));
-        let variables = hook.transpose()?.unwrap_or_default();
+        let mut variables = hook.transpose()?.unwrap_or_default();
+        if self.launch.hook.is_some() {
+            variables.push(hook::class_addresses(&self.class_addresses));
+        }
         let files = self.agent.files_dir();
         // An earlier run may have had another engine.
         remove_dir(&files)?;

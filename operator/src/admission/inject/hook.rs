@@ -1,7 +1,8 @@
 //! The environment that makes the application load the hook of `app.deterministic`.
 
+use decree_crds::engine::agents::Service;
 use decree_crds::engine::deterministic::Deterministic;
-use decree_wire::hook::{DIRECTORY, Runtime};
+use decree_wire::hook::{ADDRESSES_VARIABLE, DIRECTORY, Runtime};
 use decree_wire::pod::path;
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, SecretEnvSource};
 
@@ -46,6 +47,28 @@ pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<
     variables
 }
 
+/// The addresses by which a pod in `namespace` reaches `service`, for [`ADDRESSES_VARIABLE`].
+pub(super) fn service_addresses(Service { name, port }: &Service, namespace: &str) -> String {
+    // The kubelet expands this to the cluster IP, if the Service is older than the container.
+    let cluster_ip = format!("$({}_SERVICE_HOST)", name.to_ascii_uppercase().replace('-', "_"));
+    let qualified = ["", ".svc", ".svc.cluster.local"].map(|suffix| format!("{name}.{namespace}{suffix}"));
+    let hosts = std::iter::once(name).chain(&qualified).chain([&cluster_ip]);
+    hosts.map(|host| format!("{host}:{port}")).collect::<Vec<_>>().join(",")
+}
+
+/// Adds `addresses` to the application's own value of [`ADDRESSES_VARIABLE`].
+pub(super) fn add_class_addresses(variables: &mut Vec<EnvVar>, addresses: &str) {
+    let own = match variables.iter_mut().rfind(|variable| variable.name == ADDRESSES_VARIABLE) {
+        Some(variable) => {
+            variable.name = format!("DECREE_ORIGINAL_{ADDRESSES_VARIABLE}");
+            variable.name.clone()
+        }
+        // It may come from `envFrom`. Otherwise the reference stays as it is, and matches no address.
+        None => ADDRESSES_VARIABLE.to_owned(),
+    };
+    variables.push(literal(ADDRESSES_VARIABLE, format!("{addresses},$({own})")));
+}
+
 /// The application's `envFrom` after the [defaults](EnvDefaults), if the injected `variables` need them.
 pub(super) fn sources(
     application: &Container,
@@ -85,6 +108,24 @@ mod tests {
         assert_eq!(
             injected("{runtime: Node, nodeOptions: --title=$(A)}", "env: [{name: A, value: b}]"),
             ["A=b", r#"NODE_OPTIONS=--require "/run/decree/hook/node/register.cjs" --title=$$(A)"#]
+        );
+    }
+
+    #[test]
+    fn the_names_of_the_service_join_the_applications_own_addresses() {
+        assert_eq!(
+            service_addresses(&Service { name: "my-shop".into(), port: 80 }, "prod"),
+            "my-shop:80,my-shop.prod:80,my-shop.prod.svc:80,my-shop.prod.svc.cluster.local:80,$(MY_SHOP_SERVICE_HOST):80"
+        );
+        let mut variables = vec![literal(ADDRESSES_VARIABLE, "other:80".into())];
+        add_class_addresses(&mut variables, "shop:80");
+        let original = "DECREE_ORIGINAL_DECREE_CLASS_ADDRESSES";
+        assert_eq!(
+            variables,
+            [
+                literal(original, "other:80".into()),
+                literal(ADDRESSES_VARIABLE, format!("shop:80,$({original})"))
+            ]
         );
     }
 

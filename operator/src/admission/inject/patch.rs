@@ -75,13 +75,22 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
 }
 
 /// The patch, to follow [`patch`], that makes the sidecar write the hook and the application load it.
-pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Deterministic) -> Patch {
+/// `addresses` are those of the class's Service.
+pub(super) fn load_hook(
+    pod: &Pod,
+    injection: &Injection,
+    settings: &Deterministic,
+    addresses: Option<&str>,
+) -> Patch {
     let mut edit = Edit::default();
     let runtime = json!({"name": env::DETERMINISTIC, "value": Runtime::from(settings.runtime).to_string()});
     edit.add(&["spec", "initContainers", &sidecar_index(pod).to_string(), "env", "-"], runtime);
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers).enumerate();
     for (index, application) in containers.filter(|(_, container)| container.name == injection.application) {
-        let variables = hook::environment(application, settings);
+        let mut variables = hook::environment(application, settings);
+        if let Some(addresses) = addresses {
+            hook::add_class_addresses(&mut variables, addresses);
+        }
         if let Some(sources) =
             hook::sources(application, &variables, settings.runtime.into(), &injection.engine)
         {

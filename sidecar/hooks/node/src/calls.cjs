@@ -1,12 +1,13 @@
 // Marks each call to an upstream with the command that makes it, so that the sidecar records only commands' calls.
-// A barrier read gets the mark too, so that it does not wait for the handler that makes it.
+// Barriers and a command's reads of its own class get the mark too, so that they do not wait for the caller's own handler.
 //
 // The header is added just before a request is sent, so a redirect cannot carry it to another server.
 'use strict';
 
 const { subscribe } = require('node:diagnostics_channel');
-const { ClientRequest } = require('node:http');
-const { superOf } = require('./patch.cjs');
+const { Agent, ClientRequest } = require('node:http');
+const { isOwnClass } = require('./addresses.cjs');
+const { patch, superOf } = require('./patch.cjs');
 const { currentContext } = require('./tracking.cjs');
 
 const HEADER_NAME = 'decree-command';
@@ -23,6 +24,18 @@ const LOOPBACK_HOST = /^(?:127\.0\.0\.1|localhost|::1)$/i;
  * @type {WeakMap<object, string>}
  */
 const marks = new WeakMap();
+/**
+ * For each request of `node:http`, the mark that it gets if it is for the class's own address.
+ *
+ * @type {WeakMap<object, string | undefined>}
+ */
+const ownReadMarks = new WeakMap();
+/**
+ * The port of each such request, once its agent has it.
+ *
+ * @type {WeakMap<object, unknown>}
+ */
+const ports = new WeakMap();
 
 function hookCalls() {
   hookClientRequests();
@@ -36,6 +49,12 @@ function currentMark() {
   return command?.isInLog ? command.position : 'none';
 }
 
+/** Returns nothing unless the running code's requests to its own class get a mark. */
+function currentOwnReadMark() {
+  const command = currentContext()?.command;
+  return command?.isInLog && command.has('ownReads') ? command.position : undefined;
+}
+
 /** Covers `node:http`, and so axios, got and node-fetch. */
 function hookClientRequests() {
   /** @type {any} */
@@ -45,18 +64,43 @@ function hookClientRequests() {
   // The constructor sets `Host`, so this sees who creates the request. Other code may write its body later.
   prototype.setHeader = function setHeader(/** @type {unknown[]} */ ...args) {
     if (isLocal(this) && !marks.has(this)) marks.set(this, currentMark());
+    if (!ownReadMarks.has(this)) ownReadMarks.set(this, currentOwnReadMark());
     return Reflect.apply(parent.setHeader, this, args);
   };
 
   prototype._storeHeader = function _storeHeader(/** @type {string} */ firstLine, /** @type {any} */ headers) {
-    if (isLocal(this) && needsMark(String(this.path), headers)) {
-      const mark = marks.get(this) ?? currentMark();
+    const isForSidecar = isLocal(this) && needsMark(String(this.path), headers);
+    const mark = isForSidecar ? marks.get(this) ?? currentMark() : ownReadMark(this, headers);
+    if (mark !== undefined) {
       // An object is the request's own table of headers, which `setHeader` updates.
       if (headers && !Array.isArray(headers)) this.setHeader(HEADER_NAME, mark);
       else headers = markList(flatList(headers ?? []), mark);
     }
     return parent._storeHeader.call(this, firstLine, headers);
   };
+
+  patch(Agent.prototype, 'addRequest', (addRequest) => function (request, options, ...rest) {
+    if (ownReadMarks.get(request) !== undefined) ports.set(request, options?.port);
+    return addRequest.call(this, request, options, ...rest);
+  });
+}
+
+/**
+ * @param {any} request A `ClientRequest`.
+ * @param {any} headers
+ */
+function ownReadMark(request, headers) {
+  const mark = ownReadMarks.has(request) ? ownReadMarks.get(request) : currentOwnReadMark();
+  if (mark === undefined || request.protocol !== 'http:') return undefined;
+  // A list of headers is final before an agent has the request. Only `Host` shows the port then.
+  const port = ports.get(request) ?? /:(\d+)$/.exec(hostHeader(headers))?.[1] ?? 80;
+  return isOwnClass(`${request.host}:${port}`) ? mark : undefined;
+}
+
+/** @param {any} headers A list, or a table with lowercase keys. */
+function hostHeader(headers) {
+  if (!Array.isArray(headers)) return String(headers?.host?.[1]);
+  return String(flatList(headers).find((_, index, list) => index % 2 === 1 && String(list[index - 1]).toLowerCase() === 'host'));
 }
 
 /** @param {any} request A `ClientRequest`. */
@@ -88,13 +132,20 @@ function isUpstreamPath(path) {
 /** @param {any} message */
 function markUndiciRequest({ request }) {
   const { origin, path, headers } = request;
-  if (!needsMark(path, headers)) return;
-  if (!LOOPBACK_ORIGIN.test(origin)) {
+  const isOwnRead = currentOwnReadMark() !== undefined && isOwnOrigin(String(origin));
+  if (!isOwnRead && !needsMark(path, headers)) return;
+  if (!isOwnRead && !LOOPBACK_ORIGIN.test(origin)) {
     if (String(origin).startsWith('http:')) marks.set(request, currentMark());
     return;
   }
   // In undici 5 the headers are already text.
   request.headers = typeof headers === 'string' ? markText(headers, currentMark()) : markList(headers, currentMark());
+}
+
+/** @param {string} origin */
+function isOwnOrigin(origin) {
+  const authority = /^http:\/\/([^/]+)/i.exec(origin)?.[1];
+  return authority !== undefined && isOwnClass(authority);
 }
 
 /**

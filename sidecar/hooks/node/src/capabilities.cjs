@@ -25,6 +25,8 @@ const FIRST_GENERATOR = {
   signatureNonces: 5,
   /** SQLite's time and random functions have the command's values. */
   sqlValues: 5,
+  /** A command's requests to its own class name it, so that they do not wait for its handler. */
+  ownReads: 5,
   /** A command lasts until its handler ends, however long after the response that is. */
   handlerCalls: 6,
   /** A draw through Next.js's wrappers belongs to the function that calls them. */

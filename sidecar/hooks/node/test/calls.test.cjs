@@ -1,9 +1,10 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const fs = require('node:fs');
 const path = require('node:path');
 const { test } = require('node:test');
-const { createHookDirectory, startReplica } = require('./support/replica.cjs');
+const { commandHeader, createHookDirectory, hookEnvironment, startReplica } = require('./support/replica.cjs');
 const { startSidecar } = require('./support/sidecar.cjs');
 
 const FORGED = { 'Decree-Command': '99' };
@@ -16,7 +17,7 @@ const CLIENTS = {
     require('node:http').get(url, { headers }, (response) => response.resume().on('end', resolve));
   }),
   'node:http with a list of headers': (_, url, headers) => new Promise((resolve) => {
-    const list = ['host', 'localhost', ...Object.entries(headers).flat()];
+    const list = ['host', new URL(url).host, ...Object.entries(headers).flat()];
     require('node:http').get(url, { headers: list }, (response) => response.resume().on('end', resolve));
   }),
 };
@@ -37,6 +38,51 @@ for (const [name, call] of Object.entries(CLIENTS)) {
     assert.deepEqual(marks(), ['7', '7', undefined]);
   });
 }
+
+/** Starts a replica whose proxy is at `origin`, and whose Service is `shop.test` on the same port. */
+async function startInClass(t, origin) {
+  const { port } = new URL(origin);
+  const directory = createHookDirectory();
+  fs.writeFileSync(path.join(directory, 'addresses'), `[::]:${port},localhost:${port}`);
+  const env = { ...hookEnvironment(directory), DECREE_CLASS_ADDRESSES: `web:80, Shop.test:${port},$(UNSET)` };
+  const replica = await startReplica(t, { env });
+  await replica.read(() => {
+    const dns = require('node:dns');
+    const { lookup } = dns;
+    dns.lookup = (_host, ...rest) => lookup('127.0.0.1', ...rest);
+  });
+  return replica;
+}
+
+for (const [name, call] of Object.entries(CLIENTS)) {
+  test(`${name} marks a command's reads of its own class from generator 5, and of no other server`, async (t) => {
+    const [{ origin, marks }, other] = [await startSidecar(t), await startSidecar(t)];
+    const replica = await startInClass(t, origin);
+    const send = (fields, url, headers = {}) => replica.run({ 'decree-hook': commandHeader(fields) }, call, url, headers);
+    const service = origin.replace('127.0.0.1', 'shop.test');
+    await send({ version: 5 }, origin, FORGED);
+    await send({ version: 7 }, service);
+    await send({ version: 7 }, origin.replace('127.0.0.1', 'shop.test.'));
+    assert.deepEqual(marks(), ['7', '7', '7']);
+
+    await send({ version: 4 }, service);
+    await send({ version: 7, position: 'load' }, service);
+    await replica.read(call, service, {});
+    await send({ version: 7 }, origin.replace('127.0.0.1', 'shop.test.example'));
+    await send({ version: 7 }, other.origin);
+    assert.deepEqual([...marks(), ...other.marks()], Array(5).fill(undefined));
+  });
+}
+
+test('the address of a read counts, and not its Host header', async (t) => {
+  const [own, other] = [await startSidecar(t), await startSidecar(t)];
+  const replica = await startInClass(t, own.origin);
+  for (const [to, named] of [[own, other], [other, own]]) {
+    const headers = { host: new URL(named.origin).host };
+    await replica.run({ 'decree-hook': commandHeader({ version: 7 }) }, CLIENTS['node:http'], to.origin, headers);
+  }
+  assert.deepEqual([own.marks(), other.marks()], [['7'], [undefined]]);
+});
 
 test('a redirect does not carry the mark', async (t) => {
   const [replica, { origin, marks }] = [await startReplica(t), await startSidecar(t)];

@@ -11,6 +11,7 @@ import httpx2
 import pytest
 import requests
 
+from decree_hook import addresses, files
 from sidecar import running
 from support import TIMEOUT, command, read
 
@@ -130,6 +131,43 @@ def test_a_barrier_read_gets_the_mark_of_its_caller(sidecar, call):
         call(f"{sidecar.origin}/orders", {"Decree-Read": "barrier"})
         call(f"{sidecar.origin}/v1/barriers", {})
     assert sidecar.marks() == ["7", "7", None]
+
+
+@pytest.fixture
+def service(sidecar, tmp_path, monkeypatch):
+    """Makes `sidecar` the class's proxy, and returns the origin of a Service that leads to it."""
+    port = sidecar.server_address[1]
+    (tmp_path / "addresses").write_text(f"[::]:{port},localhost:{port}")
+    monkeypatch.setattr(files, "directory", str(tmp_path))
+    monkeypatch.setattr(addresses, "_known", None)
+    monkeypatch.setenv("DECREE_CLASS_ADDRESSES", f"web:80, Shop.test:{port},$(UNSET)")
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _host, *args, **kwargs: resolve("127.0.0.1", *args, **kwargs))
+    return f"http://shop.test:{port}"
+
+
+@pytest.mark.parametrize("call", CLIENTS)
+def test_a_commands_read_of_its_own_class_is_marked_from_generator_5(sidecar, service, call):
+    with command(generator=5):
+        call(f"{sidecar.origin}/orders", FORGED)
+        call(f"{service}/orders", {})
+    for caller in (command(generator=4), command(generator=7, position="load"), read()):
+        with caller:
+            call(f"{service}/orders", {})
+    assert sidecar.marks() == ["7", "7", None, None, None]
+
+
+@pytest.mark.parametrize("call", CLIENTS)
+def test_a_read_of_another_host_or_port_is_not_marked(sidecar, service, call):
+    with running() as other, command(generator=7):
+        call(f"{other.origin}/orders", {})
+        call(service.replace("shop.test", "shop.test.example"), {})
+    assert other.marks() + sidecar.marks() == [None, None]
+
+
+@pytest.mark.usefixtures("service")
+def test_an_address_may_omit_the_default_port_and_end_with_a_dot():
+    assert [addresses.is_own_class("WEB.", port) for port in (None, 80, 8080)] == [True, True, False]
 
 
 def test_the_grace_period_of_the_mark_begins_when_the_handler_ends(sidecar, pass_time):

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use decree_wire::attributes::header::{DUPLICATE, LAST_WRITE, POSITION, READ};
+use decree_wire::attributes::header::{COMMAND, DUPLICATE, LAST_WRITE, POSITION, READ};
 use decree_wire::position::Position;
 use http::request::Parts;
 use http::uri::Authority;
@@ -218,8 +218,10 @@ impl Relay {
         };
         let mut message = forward::request(&authority, request.parts.clone(), body).ok()?;
         message.headers_mut().insert(relayed::HEADER, header);
-        if let Some(mode) = request.parts.headers.get(READ) {
-            message.headers_mut().insert(READ, mode.clone());
+        for name in [READ, COMMAND] {
+            if let Some(value) = request.parts.headers.get(name) {
+                message.headers_mut().insert(name, value.clone());
+            }
         }
         for token in request.parts.headers.get_all(LAST_WRITE) {
             message.headers_mut().append(LAST_WRITE, token.clone());

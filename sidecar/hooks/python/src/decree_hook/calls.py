@@ -1,6 +1,6 @@
 """Marks each call to an upstream with the command that makes it, so that the sidecar records only commands' calls.
 
-Barrier reads get the mark too, so that they do not wait for the caller's own handler.
+Barriers and a command's reads of its own class get the mark too, so that they do not wait for the caller's own handler.
 The header is added just before a request is sent, so a redirect cannot carry it to another server.
 A version of a library that lacks what is patched here keeps working, without marks.
 
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import _socket
 
+from .addresses import LOOPBACK, is_own_class
 from .context import command_scope
 from .patching import replaces
 from .results import call_in_order, current_sequencer, note_upstream_call
@@ -25,7 +26,6 @@ HEADER = b"decree-command"
 _PREFIX = b"/v1/upstreams/"
 _BARRIER_PATH = b"/v1/barrier"
 _READ_HEADER = b"decree-read"
-_LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _MAX_RECORDED_BYTES = 4 << 20
 
 
@@ -33,6 +33,13 @@ def _needs_mark(target: bytes, header_names: Iterable[bytes]) -> bool:
     if target.startswith(_PREFIX) or target.partition(b"?")[0] == _BARRIER_PATH:
         return True
     return any(name.lower() == _READ_HEADER for name in header_names)
+
+
+def _command_calls_own_class(host: str | None, port: int | None) -> bool:
+    scope = command_scope()
+    if scope is None or scope.request.is_load or not scope.request.capabilities.handlers:
+        return False
+    return is_own_class(host, port)
 
 
 def _mark(target: bytes) -> bytes:
@@ -56,23 +63,28 @@ def patch_http_client(module: Any) -> None:
     real_send = module.HTTPConnection._send_output
 
     def reaches_sidecar(connection: Any) -> bool:
-        if connection.default_port == module.HTTPS_PORT:
-            return False
-        if (connection._tunnel_host or connection.host).lower() in _LOOPBACK:
+        if (connection._tunnel_host or connection.host).lower() in LOOPBACK:
             return True
         # A subclass may connect to a Unix socket, whatever its host. Sending would connect next anyway.
         if connection.sock is None and connection.auto_open:
             connection.connect()
         return _is_unix(connection.sock)
 
+    def needs_mark(connection: Any, target: bytes, lines: list[bytes]) -> bool:
+        if connection.default_port == module.HTTPS_PORT:
+            return False
+        if connection._tunnel_host is None and _command_calls_own_class(connection.host, connection.port):
+            return True
+        return _needs_mark(target, (line.partition(b":")[0] for line in lines)) and reaches_sidecar(connection)
+
     @replaces(module.HTTPConnection, "_send_output")
     def send_output(self: Any, *args: Any, **kwargs: Any) -> Any:
         lines = self._buffer
         target = lines[0].partition(b" ")[2].partition(b" ")[0] if lines else b""
         # Any other target is for a forward proxy.
-        if target.startswith(b"/") and _needs_mark(target, (line.partition(b":")[0] for line in lines)):
+        if target.startswith(b"/"):
             self._buffer = []  # A failure to connect must not leave these lines for the next request.
-            if reaches_sidecar(self):
+            if needs_mark(self, target, lines):
                 lines = [line for line in lines if line.partition(b":")[0].lower() != HEADER]
                 lines.append(HEADER + b": " + _mark(target))
             self._buffer = lines
@@ -88,8 +100,10 @@ def patch_httpcore(module: Any) -> None:
     def mark(pool: Any, request: Any) -> bool:
         """Returns whether the request is for an upstream."""
         url = request.url
-        is_local = url.host.decode("latin-1").lower() in _LOOPBACK or getattr(pool, "_uds", None)
-        if is_local and url.scheme == b"http" and _needs_mark(url.target, (name for name, _ in request.headers)):
+        host = url.host.decode("latin-1").lower()
+        is_local = host in LOOPBACK or getattr(pool, "_uds", None)
+        is_for_sidecar = is_local and _needs_mark(url.target, (name for name, _ in request.headers))
+        if url.scheme == b"http" and (is_for_sidecar or _command_calls_own_class(host, url.port)):
             others = [pair for pair in request.headers if pair[0].lower() != HEADER]
             request.headers = [*others, (HEADER, _mark(url.target))]
             return bool(url.target.startswith(_PREFIX))
@@ -131,7 +145,7 @@ def patch_aiohttp_session(module: Any) -> None:
             url = session._build_url(target)
         except ValueError:
             return False  # The real method reports it.
-        is_local = url.host in _LOOPBACK or isinstance(session.connector, module.UnixConnector)
+        is_local = url.host in LOOPBACK or isinstance(session.connector, module.UnixConnector)
         return bool(is_local and url.scheme == "http" and url.raw_path.startswith(_PREFIX.decode()))
 
     async def fetch(call: Any, loop: Any) -> Any:
@@ -167,7 +181,9 @@ def patch_aiohttp_request(module: Any) -> None:
         url, transport = self.url, conn.transport
         target = url.raw_path.encode(errors="replace")
         names = (name.encode(errors="replace") for name in self.headers)
-        needs_mark = url.scheme == "http" and _needs_mark(target, names)
-        if needs_mark and (url.host in _LOOPBACK or (transport and _is_unix(transport.get_extra_info("socket")))):
+        is_for_sidecar = _needs_mark(target, names) and (
+            url.host in LOOPBACK or (transport and _is_unix(transport.get_extra_info("socket")))
+        )
+        if url.scheme == "http" and (is_for_sidecar or _command_calls_own_class(url.host, url.port)):
             self.headers[HEADER.decode()] = _mark(target).decode()
         return await real_send(self, conn)

@@ -1,5 +1,6 @@
 package dev.decree.hook;
 
+import dev.decree.hook.clients.ClassAddresses;
 import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Initialization;
@@ -36,6 +37,7 @@ public final class Agent {
                 throw new IllegalStateException("its jar must be named decree-hook.jar");
             }
             Requests.configure(new HookHeader(readToken(directory)), new Handlers(new File(directory, "handlers")));
+            ClassAddresses.configure(new File(directory, "addresses"));
             Initialization.beginStartup();
             install(instrumentation);
         } catch (IOException

@@ -32,7 +32,7 @@ class JdkClientsTest {
     @Nested
     class Blocking extends ClientContract {
         Blocking() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws Exception {
@@ -44,7 +44,7 @@ class JdkClientsTest {
     @Nested
     class Asynchronous extends ClientContract {
         Asynchronous() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws Exception {
@@ -56,7 +56,7 @@ class JdkClientsTest {
     @Nested
     class Streaming extends ClientContract {
         Streaming() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws Exception {
@@ -71,7 +71,7 @@ class JdkClientsTest {
     @Nested
     class UrlConnection extends ClientContract {
         UrlConnection() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws IOException {

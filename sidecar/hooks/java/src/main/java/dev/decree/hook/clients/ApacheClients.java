@@ -13,6 +13,7 @@ import dev.decree.hook.command.Scoped;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.Reflect;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.util.List;
 
 /** Apache HttpClient 4, and the classic and asynchronous clients of version 5. */
@@ -42,16 +43,19 @@ public final class ApacheClients {
     }
 
     public static void markVersion4(Object connection, Object request) {
-        if (CallMark.hasMarkedPath(Reflect.get(request, "getRequestLine", "getUri"))
-                && Reflect.call(connection, "getRemoteAddress") instanceof InetAddress address
-                && address.isLoopbackAddress()) {
-            mark(request);
+        if (Reflect.call(connection, "getRemoteAddress") instanceof InetAddress host) {
+            InetSocketAddress address =
+                    new InetSocketAddress(host, (Integer) Reflect.call(connection, "getRemotePort"));
+            markOnConnection(request, Reflect.get(request, "getRequestLine", "getUri"), address);
         }
     }
 
     public static void markClassic(Object connection, Object request) {
-        if (CallMark.hasMarkedPath(Reflect.call(request, "getPath"))
-                && CallMark.isLocal(Reflect.call(connection, "getRemoteAddress"))) {
+        markOnConnection(request, Reflect.call(request, "getPath"), Reflect.call(connection, "getRemoteAddress"));
+    }
+
+    private static void markOnConnection(Object request, Object path, Object address) {
+        if ((CallMark.hasMarkedPath(path) && CallMark.isLocal(address)) || CallMark.isOwnRead(address)) {
             mark(request);
         }
     }
@@ -61,8 +65,10 @@ public final class ApacheClients {
         Object authority = Reflect.call(request, "getAuthority");
         Object host = authority == null ? null : Reflect.call(authority, "getHostName");
         boolean isRetry = Scopes.current() == null && Reflect.call(request, "getFirstHeader", CallMark.HEADER) != null;
-        if (!isRetry
-                && CallMark.appliesTo(Reflect.call(request, "getScheme"), host, Reflect.call(request, "getPath"))) {
+        Object scheme = Reflect.call(request, "getScheme");
+        boolean isOwnRead =
+                host != null && CallMark.isOwnRead(scheme, host, (Integer) Reflect.call(authority, "getPort"));
+        if (isOwnRead || (!isRetry && CallMark.appliesTo(scheme, host, Reflect.call(request, "getPath")))) {
             mark(request);
         }
     }

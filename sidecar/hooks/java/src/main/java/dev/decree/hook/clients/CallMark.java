@@ -1,5 +1,6 @@
 package dev.decree.hook.clients;
 
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.net.InetSocketAddress;
@@ -8,7 +9,7 @@ import java.util.Locale;
 
 /**
  * The {@code decree-command} header, by which the sidecar tells a command's calls from those of reads. It also keeps a
- * barrier from waiting for the handler that requests it.
+ * barrier, or a read of the application's own class, from waiting for the handler that requests it.
  */
 final class CallMark {
     static final String HEADER = "decree-command";
@@ -34,6 +35,28 @@ final class CallMark {
                 && name.equalsIgnoreCase("http")
                 && host instanceof String address
                 && LOOPBACK_HOSTS.contains(address.toLowerCase(Locale.ROOT));
+    }
+
+    /** Returns whether a command is calling its own class at a URL with these parts. A negative port is the default. */
+    static boolean isOwnRead(Object scheme, Object host, int port) {
+        return marksOwnReads()
+                && scheme instanceof String name
+                && name.equalsIgnoreCase("http")
+                && host instanceof String address
+                && ClassAddresses.contains(address, port);
+    }
+
+    /** Does the same for the remote address of a connection. */
+    static boolean isOwnRead(Object address) {
+        return marksOwnReads()
+                && address instanceof InetSocketAddress internet
+                && ClassAddresses.contains(internet.getHostString(), internet.getPort());
+    }
+
+    /** Returns whether the running code's requests to its own class get the mark. */
+    private static boolean marksOwnReads() {
+        Scope scope = Scopes.current();
+        return scope != null && scope.command().isInLog() && scope.command().has(Capability.HANDLERS);
     }
 
     static boolean hasMarkedPath(Object path) {

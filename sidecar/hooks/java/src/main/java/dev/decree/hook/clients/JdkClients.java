@@ -45,7 +45,8 @@ public final class JdkClients {
             return null;
         }
         URI uri = (URI) Reflect.call(request, "uri");
-        if (!CallMark.appliesTo(uri.getScheme(), uri.getHost(), uri.getRawPath())) {
+        if (!CallMark.appliesTo(uri.getScheme(), uri.getHost(), uri.getRawPath())
+                && !CallMark.isOwnRead(uri.getScheme(), uri.getHost(), uri.getPort())) {
             return request;
         }
         BiPredicate<String, String> allHeaders = (name, value) -> true;
@@ -64,7 +65,8 @@ public final class JdkClients {
     public static void markConnection(Object created) {
         URLConnection connection = (URLConnection) created;
         URL url = connection.getURL();
-        if (CallMark.appliesTo(url.getProtocol(), url.getHost(), url.getPath())) {
+        if (CallMark.appliesTo(url.getProtocol(), url.getHost(), url.getPath())
+                || CallMark.isOwnRead(url.getProtocol(), url.getHost(), url.getPort())) {
             connection.setRequestProperty(CallMark.HEADER, CallMark.value());
         }
     }

@@ -48,8 +48,9 @@ public final class NettyClients {
     /** Marks a request that is being written, and binds its channel to the current command. */
     public static void onRequest(Object pipeline, Object request) {
         BY_PIPELINE.put(pipeline, Scopes.continuation());
-        if (CallMark.hasMarkedPath(Reflect.call(request, "uri"))
-                && CallMark.isLocal(Reflect.get(pipeline, "channel", "remoteAddress"))) {
+        Object address = Reflect.get(pipeline, "channel", "remoteAddress");
+        boolean isForSidecar = CallMark.hasMarkedPath(Reflect.call(request, "uri")) && CallMark.isLocal(address);
+        if (isForSidecar || CallMark.isOwnRead(address)) {
             Reflect.call(Reflect.call(request, "headers"), "set", CallMark.HEADER, CallMark.value());
         }
     }

@@ -41,8 +41,10 @@ public final class OkHttp {
     /** Returns a marked copy of a request that needs the mark, and any other as it is. */
     public static Object mark(Object request) {
         Object url = Reflect.call(request, "url");
-        if (!CallMark.appliesTo(
-                Reflect.call(url, "scheme"), Reflect.call(url, "host"), Reflect.call(url, "encodedPath"))) {
+        Object scheme = Reflect.call(url, "scheme");
+        Object host = Reflect.call(url, "host");
+        if (!CallMark.appliesTo(scheme, host, Reflect.call(url, "encodedPath"))
+                && !CallMark.isOwnRead(scheme, host, (Integer) Reflect.call(url, "port"))) {
             return request;
         }
         Object builder = Reflect.call(request, "newBuilder");

@@ -26,7 +26,7 @@ class ApacheClientsTest {
                 HttpClientBuilder.create().build();
 
         Version4() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws IOException {
@@ -40,7 +40,7 @@ class ApacheClientsTest {
         private static final HttpClient CLIENT = HttpClients.createDefault();
 
         Classic() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws IOException {
@@ -53,7 +53,7 @@ class ApacheClientsTest {
         private static final CloseableHttpAsyncClient CLIENT = HttpAsyncClients.createDefault();
 
         Asynchronous() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws Exception {

@@ -24,7 +24,7 @@ class OkHttpTest {
     @Nested
     class Blocking extends ClientContract {
         Blocking() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws IOException {
@@ -35,7 +35,7 @@ class OkHttpTest {
     @Nested
     class Enqueued extends ClientContract {
         Enqueued() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws Exception {

@@ -55,7 +55,7 @@ class ReactorNettyTest {
                 .build());
 
         Client() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) {

@@ -38,7 +38,7 @@ class VertxTest {
     @Nested
     class Client extends ClientContract {
         Client() {
-            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL));
+            super(() -> send(Upstream.URL), () -> send(Upstream.OTHER_URL), () -> send(Upstream.CLASS_URL));
         }
 
         static String send(String url) throws Exception {

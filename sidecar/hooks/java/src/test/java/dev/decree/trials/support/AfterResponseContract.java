@@ -3,6 +3,7 @@ package dev.decree.trials.support;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /**
@@ -30,6 +31,16 @@ public abstract class AfterResponseContract extends HandlerContract {
         Exchange next = send("/values", command("- b k " + LONG_WAIT));
         open(gate);
         assertEquals(200, next.head().status());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"/after, 'E '", "/throw, E!"})
+    void theTableShowsWhetherAHandlerHasFailedAfterItsResponse(String route, String state) throws Exception {
+        String gate = newGate();
+        assertEquals(200, send(route + gate, command("- 0.1 k 0")).head().status());
+        open(gate);
+        awaitRunning();
+        assertEquals(state, replica().handlerTable().substring(0, 2));
     }
 
     @ParameterizedTest

@@ -22,10 +22,12 @@ public abstract class ClientContract {
 
     private final Scenario callUpstream;
     private final Scenario callOtherService;
+    private final Scenario callOwnClass;
 
-    protected ClientContract(Scenario callUpstream, Scenario callOtherService) {
+    protected ClientContract(Scenario callUpstream, Scenario callOtherService, Scenario callOwnClass) {
         this.callUpstream = callUpstream;
         this.callOtherService = callOtherService;
+        this.callOwnClass = callOwnClass;
     }
 
     @Test
@@ -46,6 +48,14 @@ public abstract class ClientContract {
     @Test
     void aCallToAnotherServiceIsNotMarked() throws Exception {
         assertEquals("unmarked", mark(Replicas.first().command(callOtherService)));
+    }
+
+    @Test
+    void onlyACommandFromGenerator5OnMarksItsReadOfItsOwnClass() throws Exception {
+        Replica replica = Replicas.first();
+        assertEquals("1", mark(replica.commandOfGenerator(5, callOwnClass)));
+        assertEquals("unmarked", mark(replica.commandOfGenerator(4, callOwnClass)));
+        assertEquals("unmarked", mark(replica.read(callOwnClass)));
     }
 
     @Test

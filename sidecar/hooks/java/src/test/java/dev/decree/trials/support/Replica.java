@@ -40,6 +40,7 @@ public final class Replica implements AutoCloseable {
         directory = Jvm.newDirectory();
         ProcessBuilder java = Jvm.java(List.of(arguments));
         java.environment().put("JAVA_TOOL_OPTIONS", "\"-javaagent:" + installHook() + "\"");
+        java.environment().put("DECREE_CLASS_ADDRESSES", Upstream.address());
         process = java.redirectErrorStream(true)
                 .redirectOutput(directory.resolve("output").toFile())
                 .start();
@@ -146,6 +147,11 @@ public final class Replica implements AutoCloseable {
         return Files.readString(directory.resolve("status/loaded"));
     }
 
+    /** Returns the records of handlers that the hook has written for the sidecar. */
+    public String handlerTable() throws IOException {
+        return Files.readString(directory.resolve("handlers"));
+    }
+
     /** Returns the standard output and standard error so far. */
     public String output() throws IOException {
         return Files.readString(directory.resolve("output"));
@@ -158,6 +164,7 @@ public final class Replica implements AutoCloseable {
 
     private Path installHook() throws IOException {
         Files.writeString(directory.resolve("token"), TOKEN);
+        Files.writeString(directory.resolve("handlers"), "");
         Files.createDirectory(directory.resolve("status"));
         Path jar = Files.createDirectory(directory.resolve("java")).resolve("decree-hook.jar");
         try (InputStream manifest = Files.newInputStream(Jvm.HOOK_CLASSES.resolve("META-INF/MANIFEST.MF"))) {

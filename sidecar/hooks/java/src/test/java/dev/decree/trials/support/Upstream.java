@@ -17,8 +17,15 @@ public final class Upstream {
     public static final String BARRIER_URL = ORIGIN + "/v1/barrier?timeout=1";
     /** A URL of some other local service. */
     public static final String OTHER_URL = ORIGIN + "/chat";
+    /** A URL of the application's own class. The tests' JVM serves it. */
+    public static final String CLASS_URL = "http://" + System.getenv("DECREE_CLASS_ADDRESSES") + "/orders";
 
     private Upstream() {}
+
+    /** Returns the address of this JVM's server. */
+    static String address() {
+        return ORIGIN.substring("http://".length());
+    }
 
     /** Returns a response's body, followed by the values that the calling code sees. */
     public static String withValues(String body) {

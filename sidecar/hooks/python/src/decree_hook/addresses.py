@@ -1,0 +1,36 @@
+"""Knows the addresses that lead to the application's own class. `crds/wire/src/hook.rs` specifies their sources."""
+
+from __future__ import annotations
+
+import os
+
+from . import files
+
+LOOPBACK = ("127.0.0.1", "localhost", "::1")
+_VARIABLE = "DECREE_CLASS_ADDRESSES"
+
+_known: frozenset[tuple[str, str]] | None = None
+
+
+def is_own_class(host: str | None, port: int | None) -> bool:
+    """Only a command may ask, because the sidecar may not have written its file before the first one."""
+    global _known
+    if _known is None:
+        entries = (
+            entry.strip().rpartition(":") for entry in f"{_read_file()},{os.environ.get(_VARIABLE, '')}".split(",")
+        )
+        _known = frozenset((_normalize(name), number) for name, _, number in entries)
+    return (_normalize(host or ""), str(port or 80)) in _known
+
+
+def _normalize(host: str) -> str:
+    host = host.lower().strip("[]").rstrip(".")
+    return "localhost" if host in LOOPBACK else host
+
+
+def _read_file() -> str:
+    try:
+        with open(files.path("addresses"), encoding="latin-1") as file:
+            return file.read()
+    except OSError:
+        return ""  # An older sidecar writes none.
