@@ -1,6 +1,7 @@
 //! A web application without a route for its state: a changed row is reported, and a replaced worker is rebuilt.
 
 mod own_image;
+mod own_service;
 
 use std::time::Duration;
 

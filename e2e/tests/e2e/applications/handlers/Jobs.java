@@ -2,8 +2,10 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
+import java.net.HttpURLConnection;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.net.URLConnection;
@@ -22,6 +24,7 @@ public final class Jobs {
         int port = Integer.parseInt(System.getenv("PORT"));
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", port), 0);
         server.createContext("/jobs/a", Jobs::submit);
+        server.createContext("/jobs/a/read", Jobs::submitRead);
         server.createContext("/", exchange -> respond(exchange, 200, "{\"a\": " + ANSWERS + "}"));
         server.setExecutor(Executors.newCachedThreadPool());
         server.start();
@@ -30,6 +33,9 @@ public final class Jobs {
     private static void submit(HttpExchange exchange) throws IOException {
         String delays = new String(exchange.getRequestBody().readAllBytes(), UTF_8);
         respond(exchange, 202, "accepted");
+        if (new File("broken-" + ProcessHandle.current().pid()).exists()) {
+            throw new IOException("the test has broken this copy");
+        }
         for (String delay : delays.replaceAll("[^0-9,]", "").split(",")) {
             try {
                 Thread.sleep(1000 * Long.parseLong(delay));
@@ -38,6 +44,13 @@ public final class Jobs {
             }
             ANSWERS.add('"' + ask("a-" + ANSWERS.size()) + '"');
         }
+    }
+
+    private static void submitRead(HttpExchange exchange) throws IOException {
+        String url = new String(exchange.getRequestBody().readAllBytes(), UTF_8).replace("\"", "");
+        respond(exchange, 202, "accepted");
+        HttpURLConnection connection = (HttpURLConnection) URI.create(url).toURL().openConnection();
+        ANSWERS.add("\"" + connection.getResponseCode() + "\"");
     }
 
     private static String ask(String question) throws IOException {

@@ -5,7 +5,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use super::project::{Project, kill, rebuild, submit, wait_output, wait_replaced};
-use crate::applications::java::compile;
 use crate::applications::session::until;
 use crate::applications::{problems, restore_second_agent, run, send};
 
@@ -53,15 +52,13 @@ fn three_copies_and_a_replay_make_each_call_once(mut project: Project) -> Result
 #[test]
 #[ignore = "needs Node: cargo verify --full"]
 fn a_slow_node_handler_makes_each_call_once() -> Result<()> {
-    three_copies_and_a_replay_make_each_call_once(Project::new("Node", &["node", "jobs.cjs"])?)
+    three_copies_and_a_replay_make_each_call_once(Project::node()?)
 }
 
 #[test]
 #[ignore = "needs a JDK: cargo verify --full"]
 fn a_slow_java_handler_makes_each_call_once() -> Result<()> {
-    let project = Project::new("Java", &["java", "-XX:TieredStopAtLevel=1", "-cp", ".", "Jobs"])?;
-    compile(project.path(), &[("Jobs.java", include_str!("Jobs.java"))])?;
-    three_copies_and_a_replay_make_each_call_once(project)
+    three_copies_and_a_replay_make_each_call_once(Project::java()?)
 }
 
 #[test]

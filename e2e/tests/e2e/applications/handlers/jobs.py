@@ -25,6 +25,8 @@ def call(path: str, body: str) -> str:
 
 
 def ask_model(name: str, delays: list[float]) -> None:
+    if Path(f"broken-{os.getpid()}").exists():
+        raise RuntimeError("the test has broken this copy")
     for number, delay in enumerate(delays):
         time.sleep(delay)
         answer = call("/upstreams/llm/", f"{name}-{number}")
@@ -38,6 +40,11 @@ def commit_at_gate(name: str) -> None:
     jobs[name] = []
 
 
+def read_url(url: str) -> None:
+    with urlopen(url) as response:
+        jobs.setdefault("a", []).append(str(response.status))
+
+
 async def submit(request: Request) -> Response:
     if Path(f"full-{os.getpid()}").exists():
         return Response(status_code=500)
@@ -47,6 +54,10 @@ async def submit(request: Request) -> Response:
 
 async def submit_gated(request: Request) -> Response:
     return Response(status_code=202, background=BackgroundTask(commit_at_gate, request.path_params["name"]))
+
+
+async def submit_read(request: Request) -> Response:
+    return Response(status_code=202, background=BackgroundTask(read_url, await request.json()))
 
 
 async def save(_: Request) -> Response:
@@ -78,6 +89,7 @@ app = Starlette(
         Route("/jobs/{name}", submit, methods=["POST"]),
         Route("/jobs/{name}", save),
         Route("/jobs/{name}/gated", submit_gated, methods=["POST"]),
+        Route("/jobs/a/read", submit_read, methods=["POST"]),
         Route("/jobs/{name}/health", await_health_check, methods=["POST"]),
         Route("/state", save),
         Route("/load", load, methods=["POST"]),

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tiny_http::{Response, Server};
 
+use crate::applications::java::compile;
 use crate::applications::session::{Session, until};
 use crate::applications::{problems, programs, run};
 
@@ -58,6 +59,16 @@ impl Project {
 
     pub(super) fn starlette() -> Result<Self> {
         Self::python(&["uvicorn", "jobs:app", "--port={port}", "--log-level=warning"])
+    }
+
+    pub(super) fn node() -> Result<Self> {
+        Self::new("Node", &["node", "jobs.cjs"])
+    }
+
+    pub(super) fn java() -> Result<Self> {
+        let project = Self::new("Java", &["java", "-XX:TieredStopAtLevel=1", "-cp", ".", "Jobs"])?;
+        compile(project.path(), &[("Jobs.java", include_str!("Jobs.java"))])?;
+        Ok(project)
     }
 
     /// Makes a job's name its key.
