@@ -54,12 +54,6 @@ spec:
       value: '1'
     - name: DECREE_RESTART
       value: Container
-    - name: DECREE_STATE_LIMIT
-      value: '1073741824'
-    - name: DECREE_DISK_LIMIT
-      valueFrom:
-        resourceFieldRef:
-          resource: limits.ephemeral-storage
     image: decree/sidecar:test
     imagePullPolicy: IfNotPresent
     lifecycle:
