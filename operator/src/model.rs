@@ -19,6 +19,7 @@ pub mod local_api;
 pub mod mesh;
 pub mod pulsar;
 pub(crate) mod quantity;
+pub mod reasons;
 mod released_names;
 pub mod resync;
 mod rules;
