@@ -3,6 +3,65 @@
 # Sidecar targets must have the labels `namespace`, `pod` and job="decree-sidecar". See docs/how-to/monitor.md.
 # `runbook` is a section of the manual, relative to the root of the repository.
 groups:
+# One alert for each of the three questions that must not wait. The lists of reasons are generated from
+# operator/src/model/reasons/, and leave out what the alerts further down cover.
+#
+# A rollout gives each pod in turn a short problem, which for the engine as a whole would look like a long one. So a
+# reason counts only if the same pod also reported it five minutes earlier.
+- name: decree-questions
+  rules:
+  # An engine or group that is not ready, and an agent that does not run, have their own alerts.
+  - alert: DecreeNotServing
+    expr: |-
+      max by (engine, reason) (
+        (
+          (decree_trouble{reason=~"AgentOverdue|AgentSuspect|ApplicationNotProcessing|ApplicationOverdue|ApplicationStateUnknown|ApplicationUnhealthy|ApplicationUnreachable|ApplicationUsesTls|ApplyFailed|CredentialsUnusable|CutOffFromLeader|DiskStalled|EventsStalled|EvictionCalledFor|FetchFailed|GenesisUnreadable|GroupInUse|GroupMissing|GroupNotBound|GroupNotReady|HookNotLoaded|IdentityUnusable|ImportConflict|ImportFailed|IngestStalled|InsufficientBrokers|InvalidSpec|KafkaError|KafkaMissing|KafkaRefuses|KafkaUnauthenticated|KafkaUnauthorized|KafkaUnreachable|Lagging|LeaderUnreachable|LogForeign|LogLost|LogMissing|LogRefused|LogReplaced|LogUnreachable|MembersUnreadable|NoMembers|OtherHistory|PublishedUnread|PublishStalled|PulsarRefuses|PulsarTopicInvalid|PulsarUnauthorized|PulsarUnreachable|SecretConflict|SecretInvalid|SecretMissing|ServiceConflict|SettingsUnreadable|SeveralHistories|SeveralWorkers|SkipPending|StartedEarly|StatusFailed|StepRefused|TimedOut|TopicChanging|TopicConflict|TopicIdMissing|TotalsStalled|UnexpectedImport|UntrustedCertificate|UpstreamUnavailable|VersionBehind|VolumeUnusable|Withheld"} and decree_trouble offset 5m)
+          or (decree_operator_reason{group="NotServing", ready="true", reason!~"AgentHalted|AgentsNotReady|AppendUnknown|BacklogFull|CrdMissing|EventsRefused|FailedCreate|Halted|LoopStopped|MeshBlocksRestore|NoLeader|NoStatus|OperatorMissing|OperatorNotReady|OperatorStopped|Overloaded|Poisoned|QueueFull|QuorumLost|RedisUnavailable|Stalled|Subscriptions|UnknownControl|VolumeFull"} and decree_operator_reason offset 5m)
+        )
+        unless on (namespace, pod) decree_replica_state{state="running"} == 0
+      )
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: Requests or events of engine {{ $labels.engine }} fail or wait ({{ $labels.reason }}).
+      runbook: docs/troubleshooting.md#index
+
+  - alert: DecreeCopiesDiffer
+    expr: |-
+      max by (engine, reason) (
+        (
+          (decree_trouble{reason=~"BareAgents|LateCall|LimiterNotRestored|LogConflict|UnreplicatedWrites|WriteMissing"} and decree_trouble offset 5m)
+          or (decree_operator_reason{group="CopiesDiffer", reason!~"Disputed|Diverged|HistoryMismatch|NotDeterministic|NotInjected|StateChanged"} and decree_operator_reason offset 5m)
+        )
+      )
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: A result of engine {{ $labels.engine }} can be wrong ({{ $labels.reason }}).
+      runbook: docs/troubleshooting.md#index
+
+  # A rollout keeps a group below its voters, so that counts only once no pod is new.
+  - alert: DecreeDataAtRisk
+    expr: |-
+      max by (engine, reason) (
+        (
+          (decree_trouble{reason=~"ArchiveStalled|BelowVoters|CertificateExpiring|DataVolumeNearlyFull|HeartbeatsUnheard|LogDamaged|LogEphemeral|LogTimeAhead|LogTrimmed|MembersRefused|SnapshotDamaged|SnapshotRejected|SnapshotsRetained|SnapshotStoreUnavailable|StaleDisk|StateCheckFailed|VotersMissing|VotersUnlisted"} and decree_trouble offset 5m)
+          or (decree_operator_reason{group="DataAtRisk", reason!~"SnapshotFailed|VolumeNearlyFull"} and decree_operator_reason offset 5m)
+        )
+        unless (
+          decree_operator_reason{reason="BelowVoters"}
+          and on (engine) (decree_replica_state unless decree_replica_state offset 15m)
+        )
+      )
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: The next failure of engine {{ $labels.engine }} could lose something ({{ $labels.reason }}).
+      runbook: docs/troubleshooting.md#index
+
 - name: decree-operator
   rules:
   # Every replica exports this gauge, so the rule works with any job name.

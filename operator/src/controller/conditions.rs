@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::model::conditions::{Alert, Problem, Resolution};
+use crate::model::reasons::{self, Group, Trait};
 
 pub(super) const READY: &str = "Ready";
 pub(super) const RECONCILING: &str = "Reconciling";
@@ -18,6 +19,25 @@ pub(super) fn find_true<'a>(conditions: &'a [Condition], type_: &str) -> Option<
 
 pub(super) fn is_true(conditions: &[Condition], type_: &str) -> bool {
     find_true(conditions, type_).is_some()
+}
+
+/// Whether a group's reasons share this condition type.
+pub(super) fn is_shared(type_: &str) -> bool {
+    Group::ALL.iter().any(|group| group.name() == type_)
+}
+
+/// The reasons and messages that the shared conditions have gained.
+pub(super) fn new_shared_reasons<'a>(
+    previous: &[Condition],
+    current: &'a [Condition],
+) -> Vec<(&'a str, &'a str)> {
+    fn shared(conditions: &[Condition]) -> impl Iterator<Item = (&str, &str)> {
+        let shared = conditions.iter().filter(|condition| is_shared(&condition.type_));
+        shared.flat_map(|Condition { type_, reason, message, .. }| {
+            reasons::in_condition(type_, reason, message)
+        })
+    }
+    shared(current).filter(|(reason, _)| shared(previous).all(|(earlier, _)| earlier != *reason)).collect()
 }
 
 /// Collects the conditions of a new status.
@@ -69,20 +89,31 @@ impl<'a> Conditions<'a> {
         separator: Separator,
     ) -> Vec<Condition> {
         for Problem { reason, message, .. } in problems {
-            self.push(reason, true, reason, message.clone());
+            self.push_reason(reason, message);
         }
         for Alert { reason, message } in alerts {
-            self.push(reason, true, reason, message.clone());
+            self.push_reason(reason, message);
         }
         self.new.sort_by(|a, b| a.type_.cmp(&b.type_));
         self.new.dedup_by(|later, first| {
             let is_duplicate = later.type_ == first.type_;
             if is_duplicate {
+                let separator: Separator = if is_shared(&first.type_) { |_| "\n" } else { separator };
                 first.message = join(&first.message, &later.message, separator);
             }
             is_duplicate
         });
         self.new
+    }
+
+    /// Adds a reason's own condition, or its line of the condition that its group shares.
+    fn push_reason(&mut self, reason: &str, message: &str) {
+        match Group::of(reason).filter(|_| reasons::has(reason, Trait::SharedCondition)) {
+            Some(group) => {
+                self.push(group.name(), true, reason, format!("{reason}: {}", message.replace('\n', " ")))
+            }
+            None => self.push(reason, true, reason, message.to_owned()),
+        }
     }
 
     /// Returns the added conditions and the previous ones of all other types, sorted by type.
@@ -113,4 +144,23 @@ pub(super) fn example(types: &[(&str, &str)]) -> Vec<Condition> {
 #[cfg(test)]
 pub(super) fn summary(conditions: &[Condition]) -> Vec<(&str, &str, &str)> {
     conditions.iter().map(|c| (c.type_.as_str(), c.status.as_str(), c.reason.as_str())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_reasons_share_the_condition_of_their_group() {
+        let alerts = ["LogDamaged", "LogEphemeral", "LogConflict", "MembersRefused"]
+            .map(|reason| Alert { reason, message: "one\ntwo".into() });
+        let conditions = Conditions::new(&[], None, Timestamp::UNIX_EPOCH).finish(&[], &alerts, |_| " ");
+        let expected = [
+            ("CopiesDiffer", "True", "LogConflict"),
+            ("DataAtRisk", "True", "LogDamaged"),
+            ("LogEphemeral", "True", "LogEphemeral"),
+        ];
+        assert_eq!(summary(&conditions), expected);
+        assert_eq!(conditions[1].message, "LogDamaged: one two\nMembersRefused: one two");
+    }
 }

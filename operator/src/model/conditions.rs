@@ -66,7 +66,7 @@ pub enum Resolution {
 /// A warning about a provisioned engine, reported as a condition that is present only while it applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
-    /// The condition's type.
+    /// The condition's reason, and its type unless the reason [shares one](super::reasons::Trait::SharedCondition).
     pub reason: &'static str,
     /// What happened and what to do.
     pub message: String,

@@ -139,12 +139,17 @@ mod tests {
         let problems = all().filter(|row| Group::of(row.name).is_some());
         let with_own_type = problems.filter(|row| !row.traits.contains(&Trait::SharedCondition));
         assert_eq!(with_own_type.count(), RELEASED, "give a new reason the trait SharedCondition");
-        assert!(with(Trait::SharedCondition).all(|name| Group::of(name).is_some() && !has(name, Trait::OnGroup)));
+        assert!(
+            with(Trait::SharedCondition).all(|name| Group::of(name).is_some() && !has(name, Trait::OnGroup))
+        );
     }
 
     #[test]
     fn only_a_shared_condition_is_split() {
-        assert_eq!(in_condition("DataAtRisk", "A", "A: one: two\nB: three"), [("A", "one: two"), ("B", "three")]);
+        assert_eq!(
+            in_condition("DataAtRisk", "A", "A: one: two\nB: three"),
+            [("A", "one: two"), ("B", "three")]
+        );
         assert_eq!(in_condition("Diverged", "Diverged", "A: one"), [("Diverged", "A: one")]);
     }
 }

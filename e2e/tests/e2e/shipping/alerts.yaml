@@ -424,3 +424,82 @@ tests:
         summary: Class opa of engine shop/policy gets more commands than it can apply. More pods do not help.
         runbook: docs/troubleshooting.md#overloaded
   - {alertname: DecreeOverloaded, eval_time: 23m, exp_alerts: []}
+
+- name: a reason fires once, whether the sidecars or the operator report it
+  interval: 1m
+  input_series:
+  - series: decree_trouble{namespace="shop", pod="a", engine="shop/policy", reason="EventsStalled"}
+    values: 1x19 stale
+  - series: decree_operator_reason{pod="decree-0", engine="shop/policy", group="NotServing", ready="true", reason="EventsStalled"}
+    values: 1x19 stale
+  - series: decree_trouble{namespace="shop", pod="a", engine="shop/policy", reason="UnreplicatedWrites"}
+    values: 1x19 stale
+  - series: decree_operator_reason{pod="decree-0", engine="shop/policy", group="DataAtRisk", ready="true", reason="ArchiveStalled"}
+    values: 1x19 stale
+  # Other alerts cover these two.
+  - series: decree_operator_reason{pod="decree-0", engine="shop/new", group="NotServing", ready="false", reason="SecretMissing"}
+    values: 1x30
+  - series: decree_trouble{namespace="shop", pod="b", engine="shop/new", reason="ApplicationUnreachable"}
+    values: 1x30
+  - series: decree_replica_state{namespace="shop", pod="b", engine="shop/new", state="running"}
+    values: 0x30
+  alert_rule_test:
+  - alertname: DecreeNotServing
+    eval_time: 11m
+    exp_alerts:
+    - exp_labels: {severity: warning, engine: shop/policy, reason: EventsStalled}
+      exp_annotations:
+        summary: Requests or events of engine shop/policy fail or wait (EventsStalled).
+        runbook: docs/troubleshooting.md#index
+  - alertname: DecreeCopiesDiffer
+    eval_time: 7m
+    exp_alerts:
+    - exp_labels: {severity: critical, engine: shop/policy, reason: UnreplicatedWrites}
+      exp_annotations:
+        summary: A result of engine shop/policy can be wrong (UnreplicatedWrites).
+        runbook: docs/troubleshooting.md#index
+  - alertname: DecreeDataAtRisk
+    eval_time: 16m
+    exp_alerts:
+    - exp_labels: {severity: warning, engine: shop/policy, reason: ArchiveStalled}
+      exp_annotations:
+        summary: The next failure of engine shop/policy could lose something (ArchiveStalled).
+        runbook: docs/troubleshooting.md#index
+  - {alertname: DecreeNotServing, eval_time: 22m, exp_alerts: []}
+  - {alertname: DecreeCopiesDiffer, eval_time: 22m, exp_alerts: []}
+  - {alertname: DecreeDataAtRisk, eval_time: 22m, exp_alerts: []}
+
+- name: a rollout that takes eight minutes for each pod fires nothing, but a voter that then stays missing does
+  interval: 1m
+  input_series:
+  - {series: 'decree_operator_engines{pod="decree-0"}', values: 1x90}
+  - {series: 'decree_operator_reason{pod="decree-0", engine="shop/policy", group="DataAtRisk", ready="true", reason="BelowVoters"}', values: _x20 1x70}
+  - {series: 'decree_operator_reason{pod="decree-0", engine="shop/policy", group="Advice", ready="true", reason="PodsOutdated"}', values: _x20 1x24 stale}
+  - {series: 'up{job="decree-sidecar", namespace="shop", pod="a"}', values: 1x90}
+  - {series: 'decree_replica_state{namespace="shop", pod="a", engine="shop/policy", instance="old", state="running"}', values: 1x19 stale}
+  - {series: 'decree_trouble{namespace="shop", pod="a", engine="shop/policy", instance="old", reason="Draining"}', values: _x19 1 stale}
+  - {series: 'decree_replica_state{namespace="shop", pod="a", engine="shop/policy", instance="new", state="running"}', values: _x20 0x6 1x63}
+  - {series: 'decree_trouble{namespace="shop", pod="a", engine="shop/policy", instance="new", reason="ApplicationUnreachable"}', values: _x20 1x7 stale}
+  - {series: 'decree_trouble{namespace="shop", pod="a", engine="shop/policy", instance="new", reason="CatchingUp"}', values: _x20 1x6 stale}
+  - {series: 'up{job="decree-sidecar", namespace="shop", pod="b"}', values: 1x90}
+  - {series: 'decree_replica_state{namespace="shop", pod="b", engine="shop/policy", instance="old", state="running"}', values: 1x27 stale}
+  - {series: 'decree_trouble{namespace="shop", pod="b", engine="shop/policy", instance="old", reason="Draining"}', values: _x27 1 stale}
+  - {series: 'decree_replica_state{namespace="shop", pod="b", engine="shop/policy", instance="new", state="running"}', values: _x28 0x6 1x55}
+  - {series: 'decree_trouble{namespace="shop", pod="b", engine="shop/policy", instance="new", reason="ApplicationUnreachable"}', values: _x28 1x7 stale}
+  - {series: 'decree_trouble{namespace="shop", pod="b", engine="shop/policy", instance="new", reason="CatchingUp"}', values: _x28 1x6 stale}
+  - {series: 'up{job="decree-sidecar", namespace="shop", pod="c"}', values: 1x90}
+  - {series: 'decree_replica_state{namespace="shop", pod="c", engine="shop/policy", instance="old", state="running"}', values: 1x35 stale}
+  - {series: 'decree_trouble{namespace="shop", pod="c", engine="shop/policy", instance="old", reason="Draining"}', values: _x35 1 stale}
+  - {series: 'decree_replica_state{namespace="shop", pod="c", engine="shop/policy", instance="new", state="running"}', values: _x36 0x6 1x47}
+  - {series: 'decree_trouble{namespace="shop", pod="c", engine="shop/policy", instance="new", reason="ApplicationUnreachable"}', values: _x36 1x7 stale}
+  - {series: 'decree_trouble{namespace="shop", pod="c", engine="shop/policy", instance="new", reason="CatchingUp"}', values: _x36 1x6 stale}
+  promql_expr_test:
+  - {expr: 'max_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 50m, exp_samples: []}
+  alert_rule_test:
+  - alertname: DecreeDataAtRisk
+    eval_time: 65m
+    exp_alerts:
+    - exp_labels: {severity: warning, engine: shop/policy, reason: BelowVoters}
+      exp_annotations:
+        summary: The next failure of engine shop/policy could lose something (BelowVoters).
+        runbook: docs/troubleshooting.md#index

@@ -67,10 +67,6 @@ fn the_links_in_messages_and_charts_resolve() -> Result<()> {
             links.extend(links_to_the_manual(&text).into_iter().map(String::from));
         }
     }
-    // `decree check` derives these links from an agent's reasons.
-    for reason in agent_reasons()? {
-        links.insert(format!("docs/troubleshooting.md#{}", reason.to_lowercase()));
-    }
 
     let directory = tempfile::tempdir()?;
     symlink(tools::path("docs"), directory.path().join("docs"))?;
@@ -112,15 +108,6 @@ fn links_to_the_manual(text: &str) -> Vec<&str> {
         .map(|word| word.trim_end_matches(['.', '#']))
         .filter(|word| word.starts_with("docs/") && word.contains(".md"))
         .collect()
-}
-
-/// The values of the constants in `decree_wire::heartbeat::reason`.
-fn agent_reasons() -> Result<Vec<String>> {
-    let source = tools::read("crds/wire/src/heartbeat.rs")?;
-    let (_, rest) = source.split_once("pub mod reason {").context("find the module of reasons")?;
-    let (module, _) = rest.split_once("\n}\n").context("find the end of the module of reasons")?;
-    let constants = module.lines().filter(|line| line.contains("pub const "));
-    Ok(constants.filter_map(|line| line.split('"').nth(1)).map(String::from).collect())
 }
 
 /// The files below `directory` that have one of the `extensions`, without hidden files, builds and dependencies.

@@ -16,16 +16,15 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use super::observed::agents;
-use crate::controller::conditions::{READY, RECONCILING, STALLED, is_true};
+use crate::controller::conditions::{READY, RECONCILING, STALLED, is_shared, is_true, new_shared_reasons};
 use crate::controller::events::EventType::{Normal, Warning};
 use crate::kubernetes::events::PendingEvent;
+use crate::model::reasons::{self, Trait};
 use crate::model::subscriptions;
 use crate::remediation::detector::suspect::{AgentView, View};
 
 /// How long an agent may take to send its first heartbeat.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Troubles that are normal during a restore or an import. An application with a snapshot volume starts only afterward.
-const EXPECTED_WHILE_RESTORING: [&str; 3] = [RESTORING, IMPORT_PENDING, "ApplicationUnreachable"];
 
 /// Events for conditions that became true, for a new state of the subscriptions and for newly skipped commands.
 #[must_use]
@@ -40,7 +39,7 @@ pub fn changes(
         subscriptions::CONDITION => {
             !conditions.iter().any(|old| old.type_ == c.type_ && old.reason == c.reason)
         }
-        type_ => c.status == "True" && !is_true(conditions, type_),
+        type_ => c.status == "True" && !is_true(conditions, type_) && !is_shared(type_),
     });
     let of_conditions = new.filter_map(|condition| {
         let type_ = match condition.type_.as_str() {
@@ -56,7 +55,9 @@ pub fn changes(
             format!("The command at position {} was skipped. No agent will apply it.", place.position);
         Normal.about(object, "CommandSkipped", message)
     });
-    of_conditions.chain(of_skips).collect()
+    let of_shared = new_shared_reasons(conditions, &status.conditions);
+    let of_shared = of_shared.into_iter().map(|(reason, message)| Warning.about(object, reason, message));
+    of_conditions.chain(of_shared).chain(of_skips).collect()
 }
 
 /// Events for the actions that the operator took, or that the brokers do not support.
@@ -117,8 +118,7 @@ fn pod_troubles(
     let awaits_volume = is_pending && agent.is_some_and(|agent| !agent.is_active());
     match (agent, heartbeat) {
         (Some(agent), Some(heartbeat)) if awaits_volume || heartbeat.troubles.iter().any(is_restoring) => {
-            let unexpected =
-                |trouble: &&Trouble| !EXPECTED_WHILE_RESTORING.contains(&trouble.reason.as_str());
+            let unexpected = |trouble: &&Trouble| !reasons::has(&trouble.reason, Trait::WhileRestoring);
             agent.lasting.iter().filter(unexpected).cloned().collect()
         }
         // Report these for ready agents too: an agent stays ready while its application is overdue.
@@ -186,6 +186,19 @@ mod tests {
         assert!(changes(&engine(), Some(&after), &after).is_empty());
         let recovered = changes(&engine(), Some(&after), &before);
         assert!(matches!(recovered.as_slice(), [event] if !event.warning && event.reason == "ReadyTrue"));
+    }
+
+    #[test]
+    fn each_new_reason_of_a_shared_condition_raises_one_event() {
+        let with = |message: &str| {
+            let mut status = status(&[("DataAtRisk", "True")]);
+            status.conditions[0].message = message.into();
+            status
+        };
+        let history =
+            [status(&[]), with("LogDamaged: a"), with("LogDamaged: b\nMembersRefused: c"), status(&[])];
+        let events = history.windows(2).flat_map(|pair| changes(&engine(), Some(&pair[0]), &pair[1]));
+        assert_eq!(events.map(|event| event.reason).collect::<Vec<_>>(), ["LogDamaged", "MembersRefused"]);
     }
 
     #[test]

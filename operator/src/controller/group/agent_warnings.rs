@@ -3,15 +3,13 @@
 //! A restarted operator has no heartbeats yet, or cannot tell yet whether a problem persists. Until it can,
 //! the existing conditions are kept.
 
-use decree_wire::heartbeat::{Heartbeat, reason};
+use decree_wire::heartbeat::Heartbeat;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::model::conditions::Alert;
+use crate::model::reasons::{self, Trait};
 use crate::remediation::detector::suspect::{Liveness, View};
 use crate::remediation::{mirror_stalls, volumes};
-
-const REPORTED_REASONS: [&str; 4] =
-    [reason::VOLUME_NEARLY_FULL, reason::VOLUME_FULL, reason::INGEST_STALLED, reason::PUBLISH_STALLED];
 
 /// Returns the current warnings. `existing` holds the current conditions.
 #[must_use]
@@ -23,7 +21,7 @@ pub fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
     let persists = |reason: &str| {
         live.iter().flat_map(|heartbeat| &heartbeat.troubles).any(|trouble| trouble.reason == reason)
     };
-    for reason in REPORTED_REASONS {
+    for reason in reasons::with(Trait::OnGroup) {
         let condition = existing.iter().find(|condition| condition.type_ == reason);
         let is_reported = alerts.iter().any(|alert| alert.reason == reason);
         if let Some(condition) = condition
@@ -38,7 +36,7 @@ pub fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::heartbeat::Trouble;
+    use decree_wire::heartbeat::{Trouble, reason};
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use k8s_openapi::jiff::Timestamp;
 

@@ -4,7 +4,7 @@ use decree_crds::ConsensusGroup;
 use decree_crds::group::status::ConsensusGroupStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use crate::controller::conditions::{READY, RECONCILING, STALLED, is_true};
+use crate::controller::conditions::{READY, RECONCILING, STALLED, is_shared, is_true, new_shared_reasons};
 use crate::controller::events::EventType::{Normal, Warning};
 use crate::kubernetes::events::PendingEvent;
 
@@ -25,12 +25,16 @@ pub fn changes(
             ("Quorum", _) if is_true(&previous.conditions, "Quorum") => Warning,
             // The underlying problem has its own condition.
             (RECONCILING | STALLED, _) => return None,
+            (type_, _) if is_shared(type_) => return None,
             (_, "True") => Warning,
             _ => return None,
         };
         Some(type_.about(group, &condition.reason, &condition.message))
     });
-    events.collect()
+    let of_shared = new_shared_reasons(&previous.conditions, &status.conditions);
+    events
+        .chain(of_shared.into_iter().map(|(reason, message)| Warning.about(group, reason, message)))
+        .collect()
 }
 
 /// Events for completed actions.

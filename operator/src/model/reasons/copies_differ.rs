@@ -27,7 +27,7 @@ rows! {
     NotDeterministic [Final, CoveredBy("DecreeReplicasDiverged")]
         "The rebuilt application responded differently than before."
         "Make it deterministic, or reset the digests if the change is intended.";
-    NotInjected [Unmeasured]
+    NotInjected [CoveredBy("DecreeCopiesDiffer")]
         "The pod has the engine's label but no sidecar. The engine reports BareAgents."
         "Put the label in the pod template, and delete the pod.";
     StateChanged [CoveredBy("DecreeReplicasDiverged")]

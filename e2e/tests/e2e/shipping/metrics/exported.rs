@@ -15,7 +15,7 @@ const TARGET_LABELS: [&str; 7] = ["job", "instance", "namespace", "pod", "contai
 pub(super) struct Exported {
     /// The values of each label of each metric.
     metrics: BTreeMap<String, BTreeMap<String, BTreeSet<String>>>,
-    /// A `result` or a condition's `type` is exported only once it has occurred, so the others are looked up in the source code.
+    /// A result, condition or reason is exported only once it has occurred, so the others are looked up in the source code.
     sources: String,
 }
 
@@ -24,7 +24,7 @@ impl Exported {
     pub(super) fn add_target(&mut self, job: &str, exposition: &str, sources: &Path) -> Result<()> {
         for sample in exposition.lines().filter(|line| !line.starts_with('#')).chain(["up 1"]) {
             let (series, _) = sample.rsplit_once(' ').with_context(|| format!("parse {sample}"))?;
-            let Selector { metric, labels } =
+            let Selector { metric, labels, .. } =
                 query::parse(series)?.selectors.pop().context(sample.to_owned())?;
             let clash = labels.iter().find(|(label, _)| TARGET_LABELS.contains(label));
             ensure!(clash.is_none(), "Prometheus would rename the label {clash:?} of {metric}");
@@ -55,19 +55,20 @@ impl Exported {
         for label in &shown {
             ensure!(query.groupings.iter().all(|kept| kept.contains(label)), "`by` drops the label {label}");
         }
-        for Selector { metric, labels } in &query.selectors {
+        for Selector { metric, labels, is_filter } in &query.selectors {
             let known = self.metrics.get(*metric).with_context(|| format!("{metric} is not exported"))?;
             let values =
                 |label: &str| known.get(label).with_context(|| format!("{metric} has no label {label}"));
-            for label in query.groupings.iter().flatten().chain(&query.joined_on).chain(&shown) {
+            let grouped = query.groupings.iter().flatten().filter(|_| !is_filter);
+            for label in grouped.chain(&query.joined_on).chain(&shown) {
                 values(label)?;
             }
             for (label, pattern) in labels {
                 let values = values(label)?;
                 // A value that starts with `$` is a variable of the dashboard.
                 for value in pattern.split('|').filter(|value| !value.starts_with('$')) {
-                    let can_occur =
-                        ["result", "type"].contains(label) && self.sources.contains(&format!("\"{value}\""));
+                    let can_occur = ["result", "type", "reason", "group", "ready"].contains(label)
+                        && self.sources.contains(&format!("\"{value}\""));
                     ensure!(
                         values.contains(value) || can_occur,
                         "{label} of {metric} never has the value {value}"

@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result};
 
-const KEYWORDS: [&str; 9] = ["and", "or", "unless", "bool", "offset", "sum", "min", "max", "count"];
+const KEYWORDS: [&str; 8] = ["and", "or", "unless", "bool", "sum", "min", "max", "count"];
 
 /// A metric name with its label matchers. A sample in the exposition format starts with the same syntax.
 #[derive(Debug)]
@@ -12,6 +12,8 @@ pub(super) struct Selector<'a> {
     pub(super) metric: &'a str,
     /// Each label and its value or regular expression.
     pub(super) labels: Vec<(&'a str, &'a str)>,
+    /// It follows an `on` clause and no later `by` clause, so it only selects among other series.
+    pub(super) is_filter: bool,
 }
 
 #[derive(Debug, Default)]
@@ -26,6 +28,7 @@ pub(super) struct Query<'a> {
 pub(super) fn parse(expression: &str) -> Result<Query<'_>> {
     let mut query = Query::default();
     let mut rest = expression;
+    let mut is_filter = false;
     while let Some(start) = rest.find(|c: char| c.is_ascii_alphabetic() || c == '[') {
         rest = &rest[start..];
         if enclosed(&mut rest, '[', ']').is_some() {
@@ -33,16 +36,21 @@ pub(super) fn parse(expression: &str) -> Result<Query<'_>> {
         }
         let (word, after) = rest.split_at(rest.find(|c| !is_name(c)).unwrap_or(rest.len()));
         rest = after.trim_start();
-        if word == "by" || word == "on" {
+        if word == "offset" {
+            rest = rest.trim_start_matches(is_name);
+        } else if word == "by" || word == "on" {
+            is_filter = word == "on";
             let labels =
                 enclosed(&mut rest, '(', ')').context("find a list of labels")?.split(',').map(str::trim);
             if word == "by" { query.groupings.push(labels.collect()) } else { query.joined_on.extend(labels) }
         } else if !KEYWORDS.contains(&word) && !rest.starts_with('(') {
             let matchers =
                 enclosed(&mut rest, '{', '}').into_iter().flat_map(|all| all.split_terminator(','));
-            query
-                .selectors
-                .push(Selector { metric: word, labels: matchers.map(matcher).collect::<Result<_>>()? });
+            query.selectors.push(Selector {
+                metric: word,
+                labels: matchers.map(matcher).collect::<Result<_>>()?,
+                is_filter,
+            });
         }
     }
     Ok(query)

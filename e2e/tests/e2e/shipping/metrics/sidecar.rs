@@ -31,8 +31,13 @@ pub(super) fn scrape() -> Result<String> {
     fs::write(files.join(decree_wire::document::FILE), configuration.to_string())?;
     write_certificates(&files)?;
 
-    let awaited =
-        ["decree_proposals_total", "decree_snapshot_position", "kafka_consumer_lag_seconds", "decree_crdt_"];
+    let awaited = [
+        "decree_proposals_total",
+        "decree_snapshot_position",
+        "kafka_consumer_lag_seconds",
+        "decree_crdt_",
+        "decree_trouble{",
+    ];
     Process::start(&mut command, directory.path())?.scrape(health, &awaited, || {
         Ok(http().put(format!("http://{replicate}/key")).send("value").map(drop)?)
     })

@@ -12,47 +12,10 @@ use kube::ResourceExt;
 use crate::controller::engine::observed;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
+use crate::model::reasons::{self, Trait};
 use crate::remediation::detector::digests::{Agreement, Difference};
 use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
-
-/// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 34] = [
-    reason::APPLICATION_USES_TLS,
-    reason::HOOK_NOT_LOADED,
-    reason::PRE_FORK_SERVER,
-    reason::SEVERAL_WORKERS,
-    reason::HANDLER_OVERDUE,
-    reason::HOOK_WARNING,
-    reason::LATE_CALL,
-    reason::WRITE_MISSING,
-    reason::DATA_VOLUME_NEARLY_FULL,
-    reason::STATE_CHECK_FAILED,
-    reason::LIMITER_NOT_RESTORED,
-    reason::UNREPLICATED_WRITES,
-    reason::CREDENTIALS_DROPPED,
-    reason::REDIS_UNAVAILABLE,
-    reason::TOTALS_STALLED,
-    reason::SETS_NOT_RECLAIMED,
-    reason::EVENTS_STALLED,
-    reason::SNAPSHOT_STORE_UNAVAILABLE,
-    reason::SNAPSHOT_FAILED,
-    reason::SNAPSHOT_DAMAGED,
-    reason::SNAPSHOT_REJECTED,
-    reason::SNAPSHOTS_MOVING,
-    reason::ARCHIVE_STALLED,
-    reason::CONDITIONAL_WRITES_UNSUPPORTED,
-    reason::STREAM_STOPPED,
-    reason::UPSTREAM_UNAVAILABLE,
-    reason::IMPORT_PENDING,
-    reason::IMPORT_FAILED,
-    reason::OVERLOADED,
-    reason::LOG_TIME_AHEAD,
-    reason::CLOCK_SKEW,
-    reason::STALE_DISK,
-    reason::LOG_CONFLICT,
-    reason::LOG_DAMAGED,
-];
 
 /// The status fields and warnings derived from an engine's agents.
 pub(super) struct AgentSummary {
@@ -113,7 +76,7 @@ pub(super) fn agents(
             .chain(trimmed(&views, on_kafka))
             .chain(not_deterministic(&applying))
             .chain(refused(&views))
-            .chain(FEATURE_TROUBLES.into_iter().filter_map(|reason| feature_warning(&views, reason)))
+            .chain(reasons::with(Trait::Relayed).filter_map(|reason| feature_warning(&views, reason)))
             .chain(diverged)
             .chain(state_changed(&applying))
             .chain(disputed(&applying, view))
@@ -254,7 +217,7 @@ fn refused(views: &[&AgentView]) -> Option<Alert> {
     })
 }
 
-/// Warns about live agents that keep reporting one of the [`FEATURE_TROUBLES`].
+/// Warns about live agents that keep reporting this reason.
 fn feature_warning(views: &[&AgentView], reason: &'static str) -> Option<Alert> {
     let live = views.iter().filter(|agent| agent.liveness == Liveness::Live);
     let reports: Vec<_> = live
