@@ -15,6 +15,7 @@ pub mod instance;
 pub mod probe;
 pub(crate) mod request_summary;
 pub mod scripted;
+pub(crate) mod speed;
 
 #[doc(hidden)]
 pub use crate::compat::in_app::*;

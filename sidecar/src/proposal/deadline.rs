@@ -44,15 +44,35 @@ impl Renewals {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
     earliest: Instant,
-    /// No renewal extends the wait beyond this.
-    latest: Instant,
+    /// How far renewals may extend the wait.
+    max_extension: Duration,
+    /// How far they had extended it when the command left the queue.
+    extension: Duration,
 }
 
 impl Deadline {
     /// Only the default wait can be extended. One that the client has chosen is exact.
     pub(super) fn new(at: Instant, is_default: bool) -> Self {
-        let latest = if is_default { at + (MAX_WAIT - DEFAULT_WAIT) } else { at };
-        Self { earliest: at, latest }
+        let max_extension = if is_default { MAX_WAIT - DEFAULT_WAIT } else { Duration::ZERO };
+        Self { earliest: at, max_extension, extension: Duration::ZERO }
+    }
+
+    /// The deadline of the steps that do not wait for earlier commands, such as the append.
+    pub(super) fn instant(self) -> Instant {
+        self.earliest + self.extension
+    }
+
+    /// Makes the renewals so far count for [`Self::instant`].
+    pub(super) fn keep_renewals(&mut self, command: Position, renewals: &Renewals) {
+        self.extension = self.current(command, renewals) - self.earliest;
+    }
+
+    pub(super) fn postpone(&mut self, time: Duration) {
+        self.earliest += time;
+    }
+
+    pub(super) fn extend_to(&mut self, instant: Instant) {
+        self.earliest = self.earliest.max(instant);
     }
 
     /// Completes when the client should stop waiting for `command`.
@@ -64,9 +84,10 @@ impl Deadline {
     }
 
     /// The deadline for `command` with the renewals so far.
-    pub(super) fn current(self, command: Position, renewals: &Renewals) -> Instant {
+    fn current(self, command: Position, renewals: &Renewals) -> Instant {
         let extended = renewals.last(command).map(|renewed| renewed + DEFAULT_WAIT);
-        extended.map_or(self.earliest, |extended| extended.clamp(self.earliest, self.latest))
+        let latest = self.earliest + self.max_extension;
+        extended.map_or(self.earliest, |extended| extended.clamp(self.earliest, latest))
     }
 }
 

@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::deadline::MAX_WAIT;
 use super::error::Error;
+use crate::app::speed::Speed;
 use crate::replica;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::metrics::queue::Refusal;
+use crate::telemetry::metrics::queue::{QueueMetrics, Refusal};
 use crate::util::task::erase;
 
 mod policy;
@@ -39,8 +39,9 @@ pub(super) struct Queue(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     max_batch: usize,
+    speed: Speed,
     replica: replica::Handle,
-    metrics: Metrics,
+    metrics: QueueMetrics,
     cancel_waits: CancellationToken,
 }
 
@@ -80,8 +81,9 @@ impl Queue {
     /// `batch` is the maximum number of commands in a delivery.
     pub(super) fn new(
         batch: usize,
+        speed: Speed,
         replica: replica::Handle,
-        metrics: Metrics,
+        metrics: QueueMetrics,
         cancel_waits: CancellationToken,
     ) -> Self {
         let state = State {
@@ -91,7 +93,14 @@ impl Queue {
             batch,
             dispatched: Instant::now(),
         };
-        Self(Arc::new(Shared { state: Mutex::new(state), max_batch: batch, replica, metrics, cancel_waits }))
+        Self(Arc::new(Shared {
+            state: Mutex::new(state),
+            max_batch: batch,
+            speed,
+            replica,
+            metrics,
+            cancel_waits,
+        }))
     }
 
     /// Takes a slot or a place in the queue. If the agent `is_full`, only an idle key is accepted.
@@ -135,7 +144,7 @@ impl Queue {
 
     /// Counts a refusal, and returns its error.
     pub(super) fn refuse(&self, refusal: Refusal) -> Error {
-        self.0.metrics.queue().record_refusal(refusal);
+        self.0.metrics.record_refusal(refusal);
         let what = match refusal {
             Refusal::Deadline | Refusal::ClientsLeaving => {
                 "this attempt was not ordered, because the application is overloaded"
@@ -161,7 +170,7 @@ impl Queue {
     }
 
     fn capacity(&self, state: &State) -> Capacity {
-        let deliveries = self.0.metrics.recent_deliveries();
+        let deliveries = self.0.speed.current();
         Capacity {
             delivery: deliveries.average(),
             batch: state.batch,
@@ -228,12 +237,12 @@ impl Ticket {
                 biased;
                 () = queue.0.cancel_waits.cancelled() => return Err(Error::Draining),
                 () = &mut expired => {
-                    let is_working = queue.0.metrics.recent_deliveries().are_finishing(Instant::now());
+                    let is_working = queue.0.speed.current().are_finishing(Instant::now());
                     break if is_working { Refusal::Deadline } else { Refusal::Stalled };
                 }
                 received = &mut *verdict => match received.map_err(|_| Error::Draining)? {
                     Verdict::Admit => {
-                        queue.0.metrics.queue().record_wait(started.elapsed());
+                        queue.0.metrics.record_wait(started.elapsed());
                         return Ok(());
                     }
                     Verdict::Shed(Shed::Deadline) => break Refusal::Deadline,
@@ -296,7 +305,7 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         self.queue.update(|state, capacity, now| {
             if state.waiters.remove(&self.id).is_some() && self.ending == Some(Ending::Left) {
-                self.queue.0.metrics.queue().record_abandoned();
+                self.queue.0.metrics.record_abandoned();
             }
             if let Some(ending) = self.ending {
                 state.policy.end_wait(self.id, ending, capacity, now);

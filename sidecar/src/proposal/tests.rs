@@ -1,14 +1,19 @@
 //! The queue in front of a real replica, on paused time.
 
+use std::convert::Infallible;
+
 use async_trait::async_trait;
+use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::probe::Restart;
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
 use futures::future::join_all;
+use tokio::time::sleep;
 
 use super::*;
 use crate::app::instance::scripted::ScriptedDetector;
 use crate::app::scripted::{ScriptedApp, ScriptedResponse};
+use crate::log::NewEntry;
 use crate::log::memory::MemoryLog;
 use crate::replica::{Config, Replica};
 
@@ -46,10 +51,10 @@ async fn with_proposer(delivery: Duration, test: impl AsyncFnOnce(&Proposer)) {
     app.then(vec![ScriptedResponse::Late(200, delivery); MAX_PENDING]);
     let (replica, handle) =
         Replica::open(config, log.clone(), app, Arc::new(ScriptedDetector::new(1))).unwrap();
-    let metrics = Metrics::default();
-    metrics.record_delivery(delivery, delivery);
-    let proposer = Proposer::new(engine, 1, log, handle, metrics, CancellationToken::new())
-        .with_queue(watch::channel(Some(Overload::default())).1, 1);
+    let speed = Speed::default();
+    speed.record(delivery);
+    let proposer = Proposer::new(engine, 1, log, handle, Metrics::default(), CancellationToken::new())
+        .with_queue(watch::channel(Some(Overload::default())).1, 1, speed);
     tokio::select! {
         ended = Box::pin(replica.run(CancellationToken::new())) => panic!("the replica ended: {ended:?}"),
         () = Box::pin(test(&proposer)) => {}

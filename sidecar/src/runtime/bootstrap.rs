@@ -205,6 +205,7 @@ fn open_with(
     wiring: Wiring,
 ) -> Result<(Replica, Barriers), Error> {
     let timed = Arc::new(TimedApp::new(app, agent.metrics().clone()));
+    let speed = timed.speed();
     let features = agent.features();
     let traced = Arc::new(TracedApp::new(timed, features.tracing.clone()));
     let settings = replica_config(agent, document, class, locations, live_config);
@@ -229,7 +230,7 @@ fn open_with(
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
         .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
-        .with_queue(features.overload.subscribe(), replica.max_batch())
+        .with_queue(features.overload.subscribe(), replica.max_batch(), speed)
         .with_gate(features.write_gate.clone()),
         name,
         port: class.port,

@@ -1,20 +1,17 @@
 //! The sidecar's metrics. Label cardinality is bounded: engine, class and the fixed values defined here,
 //! never a path or an id.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::heartbeat::State;
 use decree_wire::key::Reason;
 use decree_wire::member::Role;
 use decree_wire::subscription::SubscriptionReport;
-use parking_lot::Mutex;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-use tokio::time::Instant;
 
 use crate::backend::raft::metrics::MemberMetrics;
 use crate::backend::raft::peers::rejection::{ByReason, Refusals};
@@ -23,11 +20,9 @@ use crate::replica::{self, Progress};
 
 pub(crate) mod health;
 pub(crate) mod queue;
-mod recent;
 pub mod timed;
 
 use queue::QueueMetrics;
-use recent::RecentDeliveries;
 
 /// Histogram buckets, from 0.25 ms to 30 s.
 const LATENCY_BUCKETS: [f64; 16] = [
@@ -78,7 +73,6 @@ pub struct Metrics {
     peer_refusals: ByReason,
     raft: MemberMetrics,
     queue: QueueMetrics,
-    recent: Arc<Mutex<RecentDeliveries>>,
 }
 
 impl Default for Metrics {
@@ -92,7 +86,6 @@ impl Default for Metrics {
             peer_refusals: Family::default(),
             raft: MemberMetrics::default(),
             queue: QueueMetrics::new(histogram()),
-            recent: Arc::default(),
         }
     }
 }
@@ -118,11 +111,6 @@ impl Metrics {
     pub fn record_delivery(&self, elapsed: Duration, since_ordered: Duration) {
         self.apply.observe(elapsed.as_secs_f64());
         self.ordered_to_applied.observe(since_ordered.as_secs_f64());
-        self.recent.lock().record(elapsed, Instant::now());
-    }
-
-    pub(crate) fn recent_deliveries(&self) -> RecentDeliveries {
-        *self.recent.lock()
     }
 
     pub(crate) fn queue(&self) -> &QueueMetrics {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use async_trait::async_trait;
 
 use super::Metrics;
+use crate::app::speed::Speed;
 use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
 /// Delegates to the wrapped application and times each delivery that gets a response.
@@ -13,13 +14,24 @@ use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthE
 pub struct TimedApp {
     app: Arc<dyn App>,
     metrics: Metrics,
+    speed: Speed,
 }
 
 impl TimedApp {
     /// Wraps `app`.
     #[must_use]
     pub fn new(app: Arc<dyn App>, metrics: Metrics) -> Self {
-        Self { app, metrics }
+        Self { app, metrics, speed: Speed::default() }
+    }
+
+    /// The speed of this application's deliveries, including those of its siblings.
+    pub(crate) fn speed(&self) -> Speed {
+        self.speed.clone()
+    }
+
+    fn record(&self, elapsed: Duration, delivery: &Delivery<'_>) {
+        self.metrics.record_delivery(elapsed, since(delivery.place.log_time));
+        self.speed.record(elapsed);
     }
 }
 
@@ -36,7 +48,7 @@ impl App for TimedApp {
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let started = Instant::now();
         let outcome = self.app.deliver(delivery).await?;
-        self.metrics.record_delivery(started.elapsed(), since(delivery.place.log_time));
+        self.record(started.elapsed(), delivery);
         Ok(outcome)
     }
 
@@ -45,13 +57,13 @@ impl App for TimedApp {
         let response = self.app.deliver_batch(batch).await?;
         let elapsed = started.elapsed();
         for delivery in batch {
-            self.metrics.record_delivery(elapsed, since(delivery.place.log_time));
+            self.record(elapsed, delivery);
         }
         Ok(response)
     }
 
     fn sibling(&self) -> Option<Arc<dyn App>> {
-        Some(Arc::new(Self::new(self.app.sibling()?, self.metrics.clone())))
+        Some(Arc::new(Self { app: self.app.sibling()?, metrics: self.metrics.clone(), speed: self.speed() }))
     }
 
     fn has_credentials(&self) -> bool {

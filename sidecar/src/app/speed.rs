@@ -1,7 +1,9 @@
 //! The application's current speed, as a moving average of its deliveries.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The average before the first delivery. A fast application soon corrects it, but a slow one would have to apply
@@ -12,6 +14,20 @@ const SMOOTHING: u32 = 8;
 /// The shortest gap between deliveries that counts as a pause.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 
+/// Passes the deliveries' times to the queue. Clones share the average.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Speed(Arc<Mutex<RecentDeliveries>>);
+
+impl Speed {
+    pub(crate) fn record(&self, elapsed: Duration) {
+        self.0.lock().record(elapsed, Instant::now());
+    }
+
+    pub(crate) fn current(&self) -> RecentDeliveries {
+        *self.0.lock()
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RecentDeliveries {
     average: Option<Duration>,
@@ -19,7 +35,7 @@ pub(crate) struct RecentDeliveries {
 }
 
 impl RecentDeliveries {
-    pub(super) fn record(&mut self, elapsed: Duration, now: Instant) {
+    fn record(&mut self, elapsed: Duration, now: Instant) {
         let average = self.average.unwrap_or(elapsed);
         self.average = Some((average * (SMOOTHING - 1) + elapsed) / SMOOTHING);
         self.last_finished = Some(now);
