@@ -18,7 +18,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::source::Source;
-use crate::manifest::portable;
 use crate::ui;
 use crate::util::signals::{Reloads, signaled_with};
 
@@ -60,6 +59,7 @@ mod runtime;
 mod services;
 mod sessions;
 mod settings;
+mod setup;
 mod spec;
 mod state;
 mod subscriptions;
@@ -69,7 +69,7 @@ mod upstream_flags;
 
 use agent::Agent;
 use class::Class;
-use configuration::{Configuration, Launch};
+use configuration::Configuration;
 use correction::CommandLine;
 use handover::Rollouts;
 use import::Export;
@@ -101,32 +101,9 @@ pub(crate) async fn run(mut options: Options) -> Result<()> {
 async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
     let export = options.from.as_deref().map(|path| Export::open(path, &mut |_| {})).transpose()?;
     let mut spec = LocalSpec::of(&options, export.as_ref(), |_| {})?;
-    let mut listeners = Vec::new();
-    for class in &spec.classes {
-        class.program.ensure_exists()?;
-        listeners.push(front::listen(&class.listen).await?);
-    }
-    let addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
-    services::resolve(&mut spec, &addresses, &options);
-    for flag in &options.run_upstream {
-        flag.value.ensure_exists()?;
-    }
+    let listeners = setup::listen(&mut spec, &options).await?;
     let mut ports = Ports::default();
-    let mut state =
-        StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
-    process_checks::ensure_resumable(&state, &options.allow_shared)?;
-    last_run::save(&options.state_dir, &line.flags)?;
-    spec.notices.extend(state.start_run(&options.skip)?);
-    spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
-    generator::inherit(&mut spec.engine.spec, &state, export.as_ref().map(|export| &export.summary));
-    state.save_spec(&portable::spec(&spec.engine))?;
-    spec.compare_files(state.saved.has_web_defaults() || options.state_in_dir);
-    let hook_warnings = hook::warnings(&spec);
-    spec.notices.extend(hook_warnings);
-    if state.saved.has_web_defaults() {
-        spec.default_to_read_your_writes();
-    }
-    subscriptions::pause(&mut spec, &state.saved);
+    let state = setup::open_state(&mut spec, &options, export.as_ref(), line, &mut ports)?;
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
     let sockets = tempfile::Builder::new()
         .prefix("decree-")
@@ -136,128 +113,160 @@ async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
     let upstreams =
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
-    let mut configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
-    if state.saved.import.is_none() {
-        configuration.await_first_copies(&spec.engine.spec);
-    }
-    if options.check_replay {
-        configuration.retain_history();
-    }
-    if !options.no_reorder {
-        let launches = configuration.launches.iter();
-        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &agents)));
-    }
-    configuration.install(&agents)?;
+    let configuration = setup::configure(&mut spec, &options, &state, &agents, &upstreams)?;
     let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
     let revision = hands_over.then(|| state.next_revision()).transpose()?;
-    let mut classes = Vec::new();
-    for (launch, listener) in configuration.launches.iter().zip(&listeners) {
-        let class = Class::new(launch, &agents, listener.local_addr()?);
-        if launch.rollout.is_some()
-            && let Some(revision) = revision
-        {
-            handover::prepare(&class, &configuration, revision)?;
-        }
-        classes.push(class);
+    let classes = setup::classes(&configuration, &agents, &listeners, revision)?;
+    let run = Run {
+        options: &options,
+        export: export.as_ref(),
+        spec: &spec,
+        state: &state,
+        configuration: &configuration,
+        agents: &agents,
+        classes: &classes,
+        upstreams: &upstreams,
+        revision,
+    };
+    run.announce();
+    Box::pin(run.until_stopped(listeners)).await
+}
+
+/// Everything that has been set up for one run.
+struct Run<'a> {
+    options: &'a Options,
+    export: Option<&'a Export>,
+    spec: &'a LocalSpec,
+    state: &'a StateDir,
+    configuration: &'a Configuration,
+    agents: &'a [Agent],
+    classes: &'a [Class<'a>],
+    upstreams: &'a [LocalUpstream],
+    /// The first revision, if any class has handovers.
+    revision: Option<u64>,
+}
+
+impl Run<'_> {
+    fn hands_over(&self) -> bool {
+        self.revision.is_some()
     }
 
-    console::align(
-        agents.iter().map(|agent| &agent.name).chain(upstreams.iter().map(|upstream| &upstream.name)),
-    );
-    for notice in spec.notices.iter().chain(&configuration.notice) {
-        console::announce(notice);
+    fn start_timeout(&self) -> Duration {
+        Duration::from_secs(self.options.start_timeout)
     }
-    let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
-    console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
-    let page = ui::Server::bind(0).await?;
-    console::announce(&format!("web page at {}", page.url()));
-    let stop = CancellationToken::new();
-    let signaled = signaled_with(!hands_over)?;
-    let reloads = hands_over.then(Reloads::listen).transpose()?;
-    if let Some(revision) = revision {
-        let pid = std::process::id();
-        console::announce(&format!(
-            "this is revision {revision}; to hand over to edited code, run: kill -HUP {pid}"
-        ));
+
+    fn announce(&self) {
+        let upstreams = self.upstreams.iter().map(|upstream| &upstream.name);
+        console::align(self.agents.iter().map(|agent| &agent.name).chain(upstreams));
+        for notice in self.spec.notices.iter().chain(&self.configuration.notice) {
+            console::announce(notice);
+        }
+        let verb = if self.state.is_new { "keeping the log in" } else { "resuming from" };
+        let directory = self.options.state_dir.display();
+        console::announce(&format!("starting {} agents, {verb} {directory}", self.agents.len()));
     }
-    let start_timeout = Duration::from_secs(options.start_timeout);
-    let rollouts =
-        Rollouts { classes: &classes, configuration: &configuration, state: &state, start_timeout };
-    let reload = async {
+
+    /// Starts the processes and observes them, until a signal arrives or one of them fails.
+    async fn until_stopped(&self, listeners: Vec<TcpListener>) -> Result<()> {
+        let Self { options, classes, upstreams, state, .. } = *self;
+        let page = ui::Server::bind(0).await?;
+        console::announce(&format!("web page at {}", page.url()));
+        let signaled = signaled_with(!self.hands_over())?;
+        let reloads = self.hands_over().then(Reloads::listen).transpose()?;
+        if let Some(revision) = self.revision {
+            let pid = std::process::id();
+            console::announce(&format!(
+                "this is revision {revision}; to hand over to edited code, run: kill -HUP {pid}"
+            ));
+        }
+        let stop = CancellationToken::new();
+        let checks = ProcessChecks::new(classes, upstreams, state, &options.allow_shared);
+        let serve_until_signal = async {
+            tokio::select! {
+                biased;
+                () = signaled => console::announce("stopping"),
+                () = self.hand_over_at(reloads) => {}
+                () = Box::pin(self.serve_classes(listeners, &checks)) => {}
+            }
+            self.finish(&checks).await
+        };
+        let observe = async {
+            let _stop_all = stop.clone().drop_guard();
+            let result = tokio::select! {
+                biased;
+                () = stop.cancelled() => Ok(()),
+                result = Box::pin(serve_until_signal) => result,
+                result = Box::pin(self.import_and_monitor(&checks)) => result,
+                () = Box::pin(ui::serve(&page, Source::dev(&options.state_dir))) => Ok(()),
+            };
+            Box::pin(monitor::save_last_progress(self.agents, state)).await;
+            result
+        };
+        let (supervised, observed) =
+            tokio::join!(Box::pin(supervise(classes, upstreams, options, &stop)), Box::pin(observe));
+        supervised.and(observed)
+    }
+
+    async fn import_and_monitor(&self, checks: &ProcessChecks<'_>) -> Result<()> {
+        if let Some(export) = self.export
+            && self.state.is_importing()
+            && let Some(agent) = self.agents.first()
+        {
+            console::announce(&format!("importing {}", export.file.name));
+            export.upload(agent.api, &agent.config_dir()).await?;
+            self.state.finish_import()?;
+        }
+        monitor::run(self.classes, self.upstreams, self.state, self.configuration.settings(), checks).await;
+        Ok(())
+    }
+
+    /// Starts a handover at each reload, until the terminal closes.
+    async fn hand_over_at(&self, reloads: Option<(Reloads, impl Future<Output = ()>)>) {
         let Some((reloads, terminal_closed)) = reloads else { return pending::<()>().await };
+        let Self { classes, configuration, state, .. } = *self;
+        let rollouts = Rollouts { classes, configuration, state, start_timeout: self.start_timeout() };
         tokio::select! {
             () = terminal_closed => {}
             () = Box::pin(rollouts.run(reloads)) => {}
         }
-    };
-    let fronts =
-        classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options, hands_over));
-    let reports = classes.iter().map(|class| subscriptions::report(class, &spec.engine));
-    let checks = ProcessChecks::new(&classes, &upstreams, &state, &options.allow_shared);
-    let start = async {
-        if let Some(export) = &export
-            && state.is_importing()
-            && let Some(agent) = agents.first()
-        {
-            console::announce(&format!("importing {}", export.file.name));
-            export.upload(agent.api, &agent.config_dir()).await?;
-            state.finish_import()?;
-        }
-        monitor::run(&classes, &upstreams, &state, configuration.settings(), &checks).await;
-        anyhow::Ok(())
-    };
-    let serve_until_signal = async {
+    }
+
+    async fn serve_classes(&self, listeners: Vec<TcpListener>, checks: &ProcessChecks<'_>) {
+        let Self { options, classes, configuration, spec, .. } = *self;
+        let fronts = classes.iter().zip(listeners);
+        let fronts = fronts.map(|(class, listener)| serve(class, listener, options, self.hands_over()));
+        let reports = classes.iter().map(|class| subscriptions::report(class, &spec.engine));
         tokio::select! {
             biased;
-            () = signaled => console::announce("stopping"),
-            () = reload => {}
             _ = join_all(fronts) => {}
             _ = join_all(reports) => {}
             () = checks.run() => {}
-            () = resync::run(&options.state_dir, &classes, &spec.engine.spec, &configuration) => {}
+            () = resync::run(&options.state_dir, classes, &spec.engine.spec, configuration) => {}
         }
-        monitor::wait_for_history(&agents).await;
-        subscriptions::drain(&classes, &spec.engine).await;
+    }
+
+    /// The last checks and snapshots, while the agents still run. Another signal cuts them short.
+    async fn finish(&self, checks: &ProcessChecks<'_>) -> Result<()> {
+        let Self { options, classes, configuration, .. } = *self;
+        monitor::wait_for_history(self.agents).await;
+        subscriptions::drain(classes, &self.spec.engine).await;
         checks.finish().await;
         let checked = if options.check_replay {
-            check_replay(&classes, &configuration, start_timeout, signaled_with(!hands_over)?).await
+            let canceled = signaled_with(!self.hands_over())?;
+            check_replay(classes, configuration, self.start_timeout(), canceled).await
         } else {
             Ok(())
         };
-        let canceled = signaled_with(!hands_over)?;
+        let canceled = signaled_with(!self.hands_over())?;
         tokio::select! {
-            () = handover::save_final_snapshots(&classes) => {}
+            () = handover::save_final_snapshots(classes) => {}
             () = canceled => {}
         }
         if !options.check_replay {
             classes.iter().for_each(exit_check::request_at_stop);
         }
         checked
-    };
-    let observe = async {
-        let _stop_all = stop.clone().drop_guard();
-        let result = tokio::select! {
-            biased;
-            () = stop.cancelled() => Ok(()),
-            result = Box::pin(serve_until_signal) => result,
-            result = Box::pin(start) => result,
-            () = Box::pin(ui::serve(&page, Source::dev(&options.state_dir))) => Ok(()),
-        };
-        Box::pin(monitor::save_last_progress(&agents, &state)).await;
-        result
-    };
-    let (supervised, observed) =
-        tokio::join!(Box::pin(supervise(&classes, &upstreams, &options, &stop)), Box::pin(observe));
-    supervised.and(observed)
-}
-
-/// Makes the last copy of a class with keys reorder them, and returns a notice about that.
-fn enable_reordering(launch: &Launch, agents: &[Agent]) -> Option<String> {
-    let last = agents.iter().rfind(|agent| agent.class == launch.class)?;
-    last.reorders.set(launch.has_keys() && launch.copies > 1);
-    last.reorders.get().then(|| {
-        format!("{} delays and reorders commands to check their keys; --no-reorder turns that off", last.name)
-    })
+    }
 }
 
 /// Checks one class at a time, so that the group keeps its quorum.

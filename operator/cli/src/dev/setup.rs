@@ -1,0 +1,110 @@
+//! The steps of `decree dev` before any process starts.
+
+use anyhow::Result;
+use tokio::net::TcpListener;
+
+use super::agent::Agent;
+use super::class::Class;
+use super::configuration::{Configuration, Launch};
+use super::correction::CommandLine;
+use super::import::Export;
+use super::options::Options;
+use super::ports::Ports;
+use super::spec::LocalSpec;
+use super::state::StateDir;
+use super::upstream::LocalUpstream;
+use super::{front, generator, handover, hook, last_run, process_checks, services, subscriptions};
+use crate::manifest::portable;
+
+/// Checks that the programs exist, binds the address of each class, and resolves their Services to those.
+pub(super) async fn listen(spec: &mut LocalSpec, options: &Options) -> Result<Vec<TcpListener>> {
+    let mut listeners = Vec::new();
+    for class in &spec.classes {
+        class.program.ensure_exists()?;
+        listeners.push(front::listen(&class.listen).await?);
+    }
+    let addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    services::resolve(spec, &addresses, options);
+    for flag in &options.run_upstream {
+        flag.value.ensure_exists()?;
+    }
+    Ok(listeners)
+}
+
+/// Opens the state directory, and completes `spec` with what earlier runs have chosen.
+pub(super) fn open_state(
+    spec: &mut LocalSpec,
+    options: &Options,
+    export: Option<&Export>,
+    line: &CommandLine,
+    ports: &mut Ports,
+) -> Result<StateDir> {
+    let imported = export.map(|export| &export.summary);
+    let mut state = StateDir::open(options, spec, imported, ports)?;
+    process_checks::ensure_resumable(&state, &options.allow_shared)?;
+    last_run::save(&options.state_dir, &line.flags)?;
+    spec.notices.extend(state.start_run(&options.skip)?);
+    spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
+    generator::inherit(&mut spec.engine.spec, &state, imported);
+    state.save_spec(&portable::spec(&spec.engine))?;
+    spec.compare_files(state.saved.has_web_defaults() || options.state_in_dir);
+    let hook_warnings = hook::warnings(spec);
+    spec.notices.extend(hook_warnings);
+    if state.saved.has_web_defaults() {
+        spec.default_to_read_your_writes();
+    }
+    subscriptions::pause(spec, &state.saved);
+    Ok(state)
+}
+
+/// Renders the sidecars' configuration, and writes it to the agents' directories.
+pub(super) fn configure(
+    spec: &mut LocalSpec,
+    options: &Options,
+    state: &StateDir,
+    agents: &[Agent],
+    upstreams: &[LocalUpstream],
+) -> Result<Configuration> {
+    let mut configuration = Configuration::render(spec, &state.saved, agents, upstreams)?;
+    if state.saved.import.is_none() {
+        configuration.await_first_copies(&spec.engine.spec);
+    }
+    if options.check_replay {
+        configuration.retain_history();
+    }
+    if !options.no_reorder {
+        let launches = configuration.launches.iter();
+        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, agents)));
+    }
+    configuration.install(agents)?;
+    Ok(configuration)
+}
+
+/// Makes the last copy of a class with keys reorder them, and returns a notice about that.
+fn enable_reordering(launch: &Launch, agents: &[Agent]) -> Option<String> {
+    let last = agents.iter().rfind(|agent| agent.class == launch.class)?;
+    last.reorders.set(launch.has_keys() && launch.copies > 1);
+    last.reorders.get().then(|| {
+        format!("{} delays and reorders commands to check their keys; --no-reorder turns that off", last.name)
+    })
+}
+
+/// Groups the agents by class. Those of a class with handovers start as `revision`.
+pub(super) fn classes<'a>(
+    configuration: &'a Configuration,
+    agents: &'a [Agent],
+    listeners: &[TcpListener],
+    revision: Option<u64>,
+) -> Result<Vec<Class<'a>>> {
+    let mut classes = Vec::new();
+    for (launch, listener) in configuration.launches.iter().zip(listeners) {
+        let class = Class::new(launch, agents, listener.local_addr()?);
+        if launch.rollout.is_some()
+            && let Some(revision) = revision
+        {
+            handover::prepare(&class, configuration, revision)?;
+        }
+        classes.push(class);
+    }
+    Ok(classes)
+}
