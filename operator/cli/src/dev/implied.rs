@@ -5,10 +5,8 @@ use serde_json::{Value, json};
 
 use super::import::Export;
 use super::options::Options;
+use crate::manifest::portable::TRUSTED_FIELDS;
 use crate::manifest::{ENGINE, Object};
-
-/// The fields of an export's spec that are used. Others could make a file choose the sidecar's environment or bucket.
-const EXPORTED_FIELDS: [&str; 5] = ["version", "agents", "upstreams", "subscriptions", "restrictLocalApi"];
 
 pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Object> {
     // The port is replaced for each agent.
@@ -19,7 +17,7 @@ pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Objec
         exported.is_some() || !options.replicate.is_empty(),
         "the export does not describe its application. Pass --replicate, or the manifests with -f."
     );
-    for (field, value) in EXPORTED_FIELDS.iter().filter_map(|field| Some((*field, exported?.get(field)?))) {
+    for (field, value) in TRUSTED_FIELDS.iter().filter_map(|field| Some((*field, exported?.get(field)?))) {
         spec[field] = value.clone();
     }
     for class in spec["agents"].as_array_mut().into_iter().flatten().filter(|class| class.is_object()) {
