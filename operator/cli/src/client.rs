@@ -8,3 +8,4 @@ pub(crate) mod cluster;
 pub(crate) mod health;
 pub(crate) mod sidecar;
 pub(crate) mod source;
+mod troubles;

@@ -18,6 +18,7 @@ mod export;
 mod init;
 mod inspect;
 mod log;
+mod reason;
 #[cfg(test)]
 #[cfg(not(decree_quickstart))]
 mod reference;
@@ -61,6 +62,7 @@ enum Command {
     #[cfg(not(decree_quickstart))]
     Validate(validate::Options),
     Status(status::Options),
+    Reason(reason::Options),
     Log(Box<log::Options>),
     Explain(Box<explain::Options>),
     Events(Box<events::Options>),
@@ -111,6 +113,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Status(options) => {
             block_on(status::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }
+        Command::Reason(options) => reason::run(&options).map(|()| ExitCode::SUCCESS),
         Command::Log(options) => block_on(log::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Ui(options) => block_on(ui::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Events(options) => {

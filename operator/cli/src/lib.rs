@@ -3,7 +3,7 @@
 //! | Module | Role |
 //! | --- | --- |
 //! | `util` | Arguments, input files, the terminal and signals |
-//! | `render` | Findings, the differences between responses, and HTML |
+//! | `render` | Findings and the four questions, the differences between responses, and HTML |
 //! | `manifest` | Reads and validates manifests, and runs the production checks |
 //! | `client` | Reads from sidecars, clusters and exports |
 //! | `ui` | The web page |

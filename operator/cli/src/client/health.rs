@@ -11,6 +11,7 @@ mod pod;
 mod sizing;
 
 use super::cluster::{Cluster, refusal_code};
+use crate::render::diagnosis::PROBLEMS;
 use finding::Finding;
 
 /// The engines in all namespaces, or in one if that was asked for or is all that the user may list. Also returns that
@@ -27,7 +28,7 @@ pub(crate) async fn engines<'a>(
     if !cluster.is_scoped {
         match list(Api::all(cluster.client.clone())).await {
             Err(error) if refusal_code(&error) == Some(403) => {
-                findings.push(Finding::unchecked("other namespaces", &error))
+                findings.push(Finding::unchecked("other namespaces", PROBLEMS, &error))
             }
             engines => return Ok((engines?, None)),
         }

@@ -145,7 +145,7 @@ fn request(pod: &str, status: &Status, with_release: bool) -> Result<Resync> {
         bail!("{pod} is blocked at position {position}. Skip that command first, or choose another pod.");
     }
     if let Some(obstacle) = &status.resync_obstacle {
-        bail!("{pod} {obstacle}. Choose another pod, or see ResyncRefused in the troubleshooting guide.");
+        bail!("{pod} {obstacle}. Choose another pod, or run `decree reason ResyncRefused` for advice.");
     }
     let mut request = Resync::default();
     request.pod = pod.to_owned();

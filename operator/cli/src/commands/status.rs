@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use crate::client::source::{self, Agent, Engine, Snapshot, Source, Target};
 use crate::commands::inspect;
+use crate::render::diagnosis::Diagnosis;
 use crate::util::object_name;
 use crate::util::output::{self, Output, table};
 
@@ -24,7 +25,10 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const DIGEST_LENGTH: usize = 12;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// Show each agent's role, position, lag and digest
+/// Show an engine's health, and each agent's role, position, lag and digest
+///
+/// After the first line, it answers four questions and lists the findings with their fixes, worst first. See
+/// docs/reference/cli-usage.md#the-four-questions.
 ///
 /// `LAG` counts the unprocessed entries, and gives the age of the oldest. Under load, the agents are at
 /// different positions, so their digests differ even if they agree. Rely on the first line, where the operator
@@ -78,6 +82,9 @@ struct Report {
     subscriptions: Vec<SubscriptionStatus>,
     /// The engine's conditions that explain why it refuses writes or does not send events.
     conditions: Vec<Trouble>,
+    /// The four answers and the findings. Empty with JSON, so that `--watch` prints no line twice.
+    #[serde(skip)]
+    health: String,
 }
 
 #[derive(PartialEq, Serialize)]
@@ -105,7 +112,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     }
     let mut shown = None;
     loop {
-        match source.engine(&name).await.map(report) {
+        match source.engine(&name).await.map(|engine| report(engine, options.output)) {
             Ok(report) if shown.as_ref() == Some(&report) => {}
             Ok(report) => {
                 let separator = match (options.watch, std::io::stdout().is_terminal()) {
@@ -130,8 +137,9 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     }
 }
 
-fn report(engine: Engine) -> Report {
+fn report(engine: Engine, output: Output) -> Report {
     Report {
+        health: if output.is_json() { String::new() } else { describe_health(&engine.diagnosis) },
         namespace: engine.name.namespace,
         engine: engine.name.name,
         backend: engine.backend,
@@ -148,6 +156,12 @@ fn report(engine: Engine) -> Report {
         subscriptions: engine.subscriptions,
         conditions: engine.conditions,
     }
+}
+
+/// Ends with an empty line.
+fn describe_health(diagnosis: &Diagnosis) -> String {
+    let parts = [diagnosis.describe_answers(), diagnosis.describe_problems()];
+    parts.into_iter().filter(|part| !part.is_empty()).map(|part| part + "\n").collect()
 }
 
 /// Takes each class's intervals from its furthest agent.
@@ -194,6 +208,7 @@ fn describe(report: &Report) -> String {
         "Engine {namespace}/{engine} on {backend}: {ready}/{} agents ready, digests {digests}{mode}\n\n",
         agents.len()
     );
+    text += &report.health;
     text += &agent_table(agents);
     text += if snapshots.is_empty() { "\nLast snapshot: none\n" } else { "\n" };
     for Snapshot { class, position, bytes, time } in snapshots {

@@ -126,7 +126,7 @@ pub(crate) struct Options {
     pub(super) skip: Vec<u64>,
     /// Accept that a replay differs from the recorded history up to this position, permanently
     ///
-    /// See docs/troubleshooting.md#historymismatch.
+    /// For details, run `decree reason HistoryMismatch`.
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) accept_replay: Option<u64>,
     /// How long a program may take to open its port

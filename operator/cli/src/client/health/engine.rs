@@ -1,101 +1,64 @@
 //! Checks one engine: its conditions, and what can be seen directly even while the operator is down.
 
 use anyhow::Result;
+use decree_crds::engine::status::Digests;
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
+use decree_operator::model::reasons::{self, Group, Trait};
 use decree_operator::model::{credentials, feature_files, subscriptions};
 use decree_wire::heartbeat::reason::PACED;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 
-use super::finding::{Finding, Level, manual};
+use super::finding::{Finding, Level, remedy};
 use super::pod::{blocked_restore, crash};
 use super::sizing;
 use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, group_conditions, recovery_offer, refusal_code};
-
-/// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: &[&str] = &[
-    "AcceptRefused",
-    "AdminCredentialsShared",
-    "BelowVoters",
-    "BrokerQuotaNotSet",
-    "Bypassed",
-    "Changing",
-    "ClockSkew",
-    "ConditionalWritesUnsupported",
-    "CredentialsDropped",
-    "DataVolumeNearlyFull",
-    "Deleting",
-    "DrainsBlocked",
-    "DurabilityFixed",
-    "EnrichSkipped",
-    "GeneratorOutdated",
-    "HandlerOverdue",
-    "HandoverFailed",
-    "HookWarning",
-    "ImportPending",
-    "IsolationMissing",
-    "LateCall",
-    "LimiterNotRestored",
-    "LogEphemeral",
-    "OtherDisruptionBudget",
-    "Overloaded",
-    "Paused",
-    "PodsOutdated",
-    "PreForkServer",
-    "PreStopMissing",
-    "ProtocolLevelHeld",
-    "ProtocolLevelPending",
-    "Recovered",
-    "RecoverTooEarly",
-    "RecoverUnknown",
-    "ReplicationDrift",
-    "ResetRefused",
-    "ResyncFailed",
-    "ResyncRefused",
-    "RevisionUnknown",
-    "ScheduleSuspect",
-    "SetsNotReclaimed",
-    "SidecarsOutdated",
-    "SkipRefused",
-    "SnapshotDamaged",
-    "SnapshotRejected",
-    "SnapshotsMoving",
-    "SnapshotsRetained",
-    "StateCheckFailed",
-    "StreamStopped",
-    "VersionBehindLog",
-    "VersionPending",
-    "VolumeNearlyFull",
-    "WaitingForCall",
-];
-
-/// What a group without pods reports even if it will resume.
-const IDLE_REASONS: [&str; 4] = ["NoLeader", "QuorumLost", "GroupNotReady", "Changing"];
+use crate::client::troubles;
+use crate::render::diagnosis::{Diagnosis, PROBLEMS};
 
 /// `failed_creates` are the findings about controllers that cannot create the engine's pods.
 pub(crate) async fn check(
     cluster: &Cluster,
     engine: &DecisionEngine,
     failed_creates: Vec<Finding>,
-) -> Result<Vec<Finding>> {
+) -> Result<Diagnosis> {
     let group = cluster.group(engine).await?;
     let agents = agents::list(cluster, engine).await?;
     let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
     let mut findings = missing_secrets(cluster, engine, &subject).await?;
     findings.extend(subject.diagnose(engine, group.as_ref(), &agents, !failed_creates.is_empty()));
-    Ok([failed_creates, distinct(findings)].concat())
+    Ok(with_agents([failed_creates, distinct(findings)].concat(), engine, &agents))
 }
 
-/// The findings that need no further requests.
-pub(crate) fn findings(
+/// Like [`check`], without what needs further requests.
+pub(crate) fn diagnosis(
     engine: &DecisionEngine,
     group: Option<&ConsensusGroup>,
     agents: &[Agent],
-) -> Vec<Finding> {
+) -> Diagnosis {
     let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
-    distinct(subject.diagnose(engine, group, agents, false))
+    with_agents(distinct(subject.diagnose(engine, group, agents, false)), engine, agents)
+}
+
+/// Adds what only the agents report, and what the conditions cannot show.
+fn with_agents(findings: Vec<Finding>, engine: &DecisionEngine, agents: &[Agent]) -> Diagnosis {
+    let is_outdated = findings.iter().any(|finding| matches!(finding.reason(), "Paused" | "NotReconciled"));
+    let mut diagnosis = Diagnosis::from(findings);
+    if is_outdated {
+        let why = "The operator has not updated the conditions, so they may be out of date.";
+        diagnosis.add_gap(PROBLEMS, why);
+    }
+    let current = agents.iter().filter(|agent| is_current(agent));
+    let reported: Vec<_> = current.map(|agent| (agent.name.as_str(), &agent.status)).collect();
+    let digests = engine.status.as_ref().and_then(|status| status.digests);
+    troubles::add(&mut diagnosis, &reported, digests.unwrap_or(Digests::Unknown));
+    diagnosis
+}
+
+fn is_current(agent: &Agent) -> bool {
+    agents::is_injected(&agent.pod) && agent.pod.metadata.deletion_timestamp.is_none()
 }
 
 /// Keeps the first finding about each cause, which is the most specific.
@@ -143,8 +106,18 @@ fn scaled_to_zero(group: &ConsensusGroup) -> Option<Finding> {
     Some(Finding::warning("ScaledToZero", message, "Scale the workload up when you need the engine."))
 }
 
-fn remove(findings: &mut Vec<Finding>, reasons: &[&str]) {
-    findings.retain(|finding| finding.reason.as_deref().is_none_or(|reason| !reasons.contains(&reason)));
+/// One condition for each reason. Only those that a group's reasons share have several.
+fn split(condition: &Condition) -> Vec<Condition> {
+    let parts = reasons::in_condition(&condition.type_, &condition.reason, &condition.message);
+    if parts.is_empty() {
+        return vec![condition.clone()];
+    }
+    let part = |(reason, message): (&str, &str)| Condition {
+        reason: reason.into(),
+        message: message.into(),
+        ..condition.clone()
+    };
+    parts.into_iter().map(part).collect()
 }
 
 struct Subject {
@@ -174,20 +147,22 @@ impl Subject {
         findings.extend(self.uninjected(agents));
         findings.extend(self.halted(agents));
         let of_group = group.map_or(&[][..], group_conditions);
-        for condition in of_group.iter().chain(engine_conditions(engine)) {
-            findings.extend(self.condition(condition, group, agents.is_empty()));
+        for condition in of_group.iter().chain(engine_conditions(engine)).flat_map(split) {
+            findings.extend(self.condition(&condition, group, agents.is_empty()));
         }
         findings.extend(agents.iter().find_map(|agent| blocked_restore(&agent.pod)));
         findings.extend(self.readiness(agents));
         findings.extend(sizing::check(engine, agents));
         if is_blocked {
             // These advise a restart, after which the pod would not come back.
-            remove(&mut findings, &["PodsOutdated", "SidecarsOutdated", "ProtocolLevelPending"]);
+            findings.retain(|old| {
+                !matches!(old.reason(), "PodsOutdated" | "SidecarsOutdated" | "ProtocolLevelPending")
+            });
         } else if agents.iter().all(|agent| agent.pod.metadata.deletion_timestamp.is_some())
             && let Some(finding) = group.and_then(scaled_to_zero)
         {
-            remove(&mut findings, &IDLE_REASONS);
-            remove(&mut findings, &["NoAgents"]);
+            findings
+                .retain(|old| !reasons::has(old.reason(), Trait::WithoutPods) && old.reason() != "NoAgents");
             findings.push(finding);
         }
         findings
@@ -226,7 +201,7 @@ impl Subject {
             Some(_) => format!(
                 "Fix the application (see `kubectl -n {namespace} logs {first}`), or run `decree skip {name} -n {namespace}`."
             ),
-            None => manual(&trouble.reason),
+            None => remedy(&trouble.reason),
         };
         Some(Finding::failure("AgentHalted", message, fix))
     }
@@ -254,7 +229,7 @@ impl Subject {
             let is_blocked = [subscriptions::BACKLOG_FULL, subscriptions::STALLED].contains(&reason.as_str());
             let level = if is_blocked { Level::Failure } else { Level::Warning };
             return (status != "True")
-                .then(|| Finding { level, ..Finding::failure(type_, message, manual(type_)) });
+                .then(|| Finding { level, ..Finding::failure(type_, message, remedy(type_)) });
         }
         let is_problem = match type_.as_str() {
             // These repeat other conditions.
@@ -270,19 +245,18 @@ impl Subject {
                     "Restore the members' disks, or accept the loss with `decree recover {name} -n {namespace}`."
                 )
             }
-            _ => manual(reason),
+            _ => remedy(reason),
         };
-        let level = if WARNINGS.contains(&reason.as_str()) { Level::Warning } else { Level::Failure };
-        is_problem.then(|| Finding { level, ..Finding::failure(reason, message, fix) })
+        // A newer operator's reason is a failure.
+        let level = if reasons::has(reason, Trait::Warning) { Level::Warning } else { Level::Failure };
+        let group = Group::ALL.iter().copied().find(|group| group.name() == type_);
+        is_problem.then(|| Finding { level, group, ..Finding::failure(reason, message, fix) })
     }
 
     fn readiness(&self, agents: &[Agent]) -> Vec<Finding> {
         let Self { namespace, name } = self;
-        let is_current = |agent: &&Agent| {
-            agents::is_injected(&agent.pod) && agent.pod.metadata.deletion_timestamp.is_none()
-        };
         let (ready, unready): (Vec<_>, Vec<_>) =
-            agents.iter().filter(is_current).partition(|agent| agents::is_ready(&agent.pod));
+            agents.iter().filter(|agent| is_current(agent)).partition(|agent| agents::is_ready(&agent.pod));
         let summary = format!("{} of {} agents are ready.", ready.len(), ready.len() + unready.len());
         let readiness = match unready.first() {
             None if ready.is_empty() => {
@@ -295,7 +269,7 @@ impl Subject {
             None => Finding::ok(summary),
             Some(Agent { name, pod, status }) => {
                 let (cause, fix) = match status.as_ref().ok().and_then(|status| status.unready.first()) {
-                    Some(trouble) => (trouble.message.clone(), manual(&trouble.reason)),
+                    Some(trouble) => (trouble.message.clone(), remedy(&trouble.reason)),
                     None => crash(pod).unwrap_or_else(|| {
                         (
                             agents::waiting_reason(pod).to_owned(),
@@ -312,7 +286,7 @@ impl Subject {
         };
         let unresponsive = ready.iter().find_map(|agent| Some((&agent.name, agent.status.as_ref().err()?)));
         let unresponsive = unresponsive.map(|(pod, why)| {
-            Finding::warning("NotChecked", format!("Cannot query pod {pod}: {why}"), manual("NotChecked"))
+            Finding::warning("NotChecked", format!("Cannot query pod {pod}: {why}"), remedy("NotChecked"))
         });
         [readiness].into_iter().chain(unresponsive).collect()
     }
@@ -377,6 +351,32 @@ mod tests {
         let outdated = [condition("PodsOutdated", "True", "PodsOutdated", "Restart these pods.")];
         assert_eq!(diagnosed(&outdated, false), ["Warning PodsOutdated", "Warning NoAgents"]);
         assert_eq!(diagnosed(&outdated, true), ["Warning NoAgents"]);
+    }
+
+    #[test]
+    fn a_shared_condition_gives_each_of_its_reasons_a_finding() {
+        let shared = |status: &str, message: &str| [condition("DataAtRisk", status, "LogDamaged", message)];
+        let message = "LogDamaged: web-0: a checksum\nBelowVoters: 2 of 3\nLater: news";
+        assert_eq!(
+            diagnosed(&shared("True", message), false),
+            ["Failure LogDamaged", "Warning BelowVoters", "Failure Later", "Warning NoAgents"]
+        );
+        assert_eq!(diagnosed(&shared("True", ""), false)[0], "Failure LogDamaged");
+        assert_eq!(diagnosed(&shared("False", message), false), ["Warning NoAgents"]);
+    }
+
+    #[test]
+    fn a_conditions_fix_is_the_remedy_and_outdated_conditions_answer_nothing() {
+        let conditions =
+            [condition("Paused", "True", "Paused", ""), condition("Advice", "True", "Later", "Later: news")];
+        let mut engine = DecisionEngine::new("tally", from_value(json!({"agents": []})).unwrap());
+        engine.status = from_value(json!({"conditions": conditions})).unwrap();
+        let diagnosis = diagnosis(&engine, None, &[]);
+        assert_eq!(diagnosis.summary(), "Yes: NoAgents / Unknown / Unknown / Yes: Later, Paused");
+        let text = diagnosis.describe_problems();
+        for expected in ["Fix: Remove the annotation", "run `decree reason Paused`", "may be out of date"] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
     }
 
     #[test]

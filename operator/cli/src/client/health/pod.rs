@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod}
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::finding::{Finding, manual};
+use super::finding::{Finding, details};
 use crate::util::output::excerpt;
 
 const ERROR_LENGTH: usize = 500;
@@ -41,7 +41,7 @@ pub(super) fn blocked_restore(pod: &Pod) -> Option<Finding> {
         "Pod {} waits in {RESTORE_CONTAINER}. Its traffic is redirected to {proxy}, which starts only afterward.",
         pod.name_any()
     );
-    let fix = format!("Run {proxy} as a native sidecar. {}", manual("MeshBlocksRestore"));
+    let fix = format!("Run {proxy} as a native sidecar. {}", details("MeshBlocksRestore"));
     state.running.as_ref().map(|_| Finding::warning("MeshBlocksRestore", message, fix))
 }
 

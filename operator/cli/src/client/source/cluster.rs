@@ -5,6 +5,7 @@ use std::rc::Rc;
 use anyhow::{Result, anyhow};
 use decree_crds::engine::status::Digests;
 use decree_crds::{DecisionEngine, labels};
+use decree_operator::model::reasons::Group;
 use decree_operator::model::subscriptions;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::EngineName;
@@ -34,8 +35,12 @@ pub(super) async fn engine(cluster: &Rc<Cluster>, name: &EngineName) -> Result<E
         tokio::join!(Box::pin(agents::list(cluster, &object)), Box::pin(cluster.group(&object)));
     // The group only adds findings, so the user needs no permission to read it.
     let pods = pods?;
-    let group = group.ok().flatten();
-    let findings = health::engine::findings(&object, group.as_ref(), &pods);
+    let mut diagnosis =
+        health::engine::diagnosis(&object, group.as_ref().ok().and_then(Option::as_ref), &pods);
+    if let Err(error) = &group {
+        let why = format!("Cannot read the engine's ConsensusGroup: {error:#}");
+        diagnosis.add_gap(&[Group::NotServing, Group::DataAtRisk], why);
+    }
     let agents: Vec<_> = pods.into_iter().map(|pod| agent(cluster, &object, pod)).collect();
     let status = object.status.clone().unwrap_or_default();
     Ok(Engine {
@@ -56,7 +61,7 @@ pub(super) async fn engine(cluster: &Rc<Cluster>, name: &EngineName) -> Result<E
         subscriptions: status.subscriptions,
         read_only: message(engine_conditions(&object), reason::READ_ONLY).is_some(),
         conditions: shown_conditions(&object),
-        findings,
+        diagnosis,
         skipped: status.skipped.iter().filter_map(|place| u64::try_from(place.position).ok()).collect(),
         export: None,
     })

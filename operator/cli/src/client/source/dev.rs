@@ -18,7 +18,9 @@ use serde_json::{Value, json};
 use super::agent::{Address, Agent, compare_digests};
 use super::engine::{DIVERGED, Engine, Snapshot};
 use crate::client::sidecar::Connection;
-use crate::render::finding::{Finding, manual};
+use crate::client::troubles;
+use crate::render::diagnosis::Diagnosis;
+use crate::render::finding::{Finding, details, remedy};
 use crate::util::input::read_json;
 
 /// A part of `decree.json`.
@@ -87,9 +89,12 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
     let conditions = subscription_problems(root, &reports)?;
     let reason = subscriptions::CONDITION;
     findings.extend(
-        conditions.iter().map(|condition| Finding::warning(reason, &condition.message, manual(reason))),
+        conditions.iter().map(|condition| Finding::warning(reason, &condition.message, remedy(reason))),
     );
     findings.extend(agent_findings(&agents));
+    let mut diagnosis = Diagnosis::from(findings);
+    let reported: Vec<_> = agents.iter().map(|agent| (agent.name.as_str(), &agent.status)).collect();
+    troubles::add(&mut diagnosis, &reported, digests);
     Ok(Engine {
         name: name.clone(),
         backend: "Raft",
@@ -99,7 +104,7 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
         subscriptions: progress,
         read_only: false,
         conditions,
-        findings,
+        diagnosis,
         skipped: saved.skipped,
         export: None,
     })
@@ -158,7 +163,7 @@ fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Findin
         format!(
             "Agents of class {class} {what}. To keep one agent's state, run `decree resync --from AGENT`."
         ),
-        manual(DIVERGED),
+        format!("Fix the cause that decree dev has printed. {}", details(DIVERGED)),
     ))
 }
 
@@ -182,7 +187,7 @@ fn agent_findings(agents: &[Agent]) -> Vec<Finding> {
     for (name, status) in active.iter().filter_map(|agent| Some((&agent.name, agent.status.as_ref().ok()?))) {
         for Trouble { reason, message } in status.troubles.iter().chain(&status.unready) {
             let message = format!("{name}: {message}");
-            let fix = manual(reason);
+            let fix = remedy(reason);
             findings.extend(reasons.insert(reason).then(|| match status.halted() {
                 Some(_) => Finding::failure(reason, message, fix),
                 None => Finding::warning(reason, message, fix),

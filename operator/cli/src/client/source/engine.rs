@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::agent::Agent;
 use super::export::Export;
 use crate::client::sidecar::status::Status;
-use crate::render::finding::Finding;
+use crate::render::diagnosis::Diagnosis;
 
 /// The reason of the finding about agents that differ.
 pub(super) const DIVERGED: &str = "Diverged";
@@ -32,7 +32,7 @@ pub(crate) struct Engine {
     /// Why the engine refuses writes or does not send events.
     pub(crate) conditions: Vec<Trouble>,
     /// The agents' readiness, and every problem with its advice.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) diagnosis: Diagnosis,
     /// The positions of the skipped commands.
     pub(crate) skipped: BTreeSet<u64>,
     /// If this is set, the lists above are empty.
@@ -68,7 +68,7 @@ impl Engine {
             subscriptions: Vec::new(),
             read_only: export.summary().read_only,
             conditions: Vec::new(),
-            findings: Vec::new(),
+            diagnosis: Diagnosis::default(),
             skipped: BTreeSet::new(),
             export: Some(Rc::clone(export)),
         }

@@ -90,7 +90,7 @@ impl Engine {
 
     /// The divergence that the operator or `decree dev` has found, if any.
     pub(crate) async fn divergence(&self) -> Result<Option<Divergence>> {
-        let Some(finding) = self.findings.iter().find(|finding| finding.reason.as_deref() == Some(DIVERGED))
+        let Some(finding) = self.diagnosis.findings.iter().find(|finding| finding.reason() == DIVERGED)
         else {
             return Ok(None);
         };

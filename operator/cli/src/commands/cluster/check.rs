@@ -18,6 +18,7 @@ mod workloads;
 use crate::client::cluster::Cluster;
 use crate::client::health::finding::{Finding, Level, Section};
 use crate::client::health::{self, engine};
+use crate::render::diagnosis::{Diagnosis, PROBLEMS};
 use crate::util::output::Output;
 use workloads::Workloads;
 
@@ -25,9 +26,12 @@ const CONCURRENT_ENGINES: usize = 4;
 
 /// Diagnose the installation and every engine, or those in one namespace
 ///
-/// Each finding has a reason, a cause and a fix. Only failures change the exit status. Missing Secrets, pods
-/// without a sidecar and halted agents are found even while the operator is down. For the reasons, see
-/// docs/troubleshooting.md.
+/// It first answers four questions for everything that it has checked, and then lists the findings, worst first.
+/// See docs/reference/cli-usage.md#the-four-questions.
+///
+/// Each finding has a reason, a cause and a fix, and `decree reason` explains it further. Only failures change
+/// the exit status. Missing Secrets, pods without a sidecar and halted agents are found even while the operator
+/// is down.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -59,32 +63,126 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
         }
     }
     let orphaned = workloads.without_engine(&engines);
-    let mut sections = vec![Section { subject: "Installation".into(), findings }];
+    let is_operator_down = findings.iter().any(means_operator_down);
+    let mut sections = vec![Section { subject: "Installation".into(), diagnosis: findings.into() }];
     let check = |object: DecisionEngine| async move {
         let subject = format!("Engine {}/{}", object.namespace().unwrap_or_default(), object.name_any());
         if let Some(finding) = scope::check(operators, &object.namespace().unwrap_or_default()) {
-            return Section { subject, findings: vec![finding] };
+            return Section { subject, diagnosis: unexamined(vec![finding]) };
         }
-        let findings = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
-        let mut findings = findings.unwrap_or_else(|error| vec![Finding::unchecked("the engine", &error)]);
+        let diagnosis = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
+        let mut diagnosis =
+            diagnosis.unwrap_or_else(|error| vec![Finding::unchecked("the engine", PROBLEMS, &error)].into());
+        if is_operator_down {
+            diagnosis.add_gap(PROBLEMS, "The operator is down, so the engine's conditions are out of date.");
+        }
         let pods = workloads.pods(&object);
-        findings.extend(Box::pin(token_keys::check(cluster, &object, &pods)).await);
+        diagnosis.findings.extend(Box::pin(token_keys::check(cluster, &object, &pods)).await);
         if options.production {
-            Box::pin(production::extend(cluster, &object, &pods, &mut findings)).await;
+            Box::pin(production::extend(cluster, &object, &pods, &mut diagnosis.findings)).await;
         }
-        Section { subject, findings }
+        Section { subject, diagnosis }
     };
     sections.extend(
         futures::stream::iter(engines).map(check).buffered(CONCURRENT_ENGINES).collect::<Vec<_>>().await,
     );
     sections.extend(orphaned);
-    let count = |level| {
-        sections.iter().flat_map(|section| &section.findings).filter(|one| one.level == level).count()
-    };
-    let report = Report { failures: count(Level::Failure), warnings: count(Level::Warning), sections };
-    options.output.print(&report, |Report { failures, warnings, sections }| {
-        let sections: String = sections.iter().map(|section| format!("{section}\n")).collect();
-        format!("{sections}Failures: {failures}, warnings: {warnings}")
-    });
+    let report = Report::new(sections);
+    options.output.print(&report, Report::describe);
     Ok(if report.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn means_operator_down(finding: &Finding) -> bool {
+    finding.level == Level::Failure
+        && matches!(finding.reason(), "OperatorMissing" | "OperatorStopped" | "OperatorNotReady")
+}
+
+/// For an engine that is missing, or that the operator ignores.
+fn unexamined(findings: Vec<Finding>) -> Diagnosis {
+    let mut diagnosis = Diagnosis::from(findings);
+    diagnosis.add_gap(PROBLEMS, "The operator does not monitor its pods.");
+    diagnosis
+}
+
+impl Report {
+    fn new(sections: Vec<Section>) -> Self {
+        let count = |level| {
+            let findings = sections.iter().flat_map(|section| &section.diagnosis.findings);
+            findings.filter(|finding| finding.level == level).count()
+        };
+        Self { failures: count(Level::Failure), warnings: count(Level::Warning), sections }
+    }
+
+    fn describe(&self) -> String {
+        let Self { failures, warnings, sections } = self;
+        let mut overall = Diagnosis::default();
+        for section in sections {
+            overall.extend(section.diagnosis.clone());
+        }
+        let mut sorted: Vec<_> = sections.iter().collect();
+        sorted.sort_by_cached_key(|section| section.diagnosis.rank());
+        let details: String = sorted.iter().map(|section| format!("{section}\n")).collect();
+        format!("{}\n{details}Failures: {failures}, warnings: {warnings}", overall.describe_answers())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::client::health::finding::SERVING;
+
+    fn report() -> Report {
+        let unchecked =
+            Finding { left_open: SERVING, ..Finding::warning("NotChecked", "Forbidden.", "Ask.") };
+        let mut engine =
+            Diagnosis::from(vec![Finding::ok("Ready."), Finding::failure("Diverged", "Two.", "One.")]);
+        engine.notes.push(Finding::warning("ArchiveStalled", "No bucket.", "Restore it."));
+        Report::new(vec![
+            Section { subject: "Installation".into(), diagnosis: vec![unchecked].into() },
+            Section { subject: "Engine shop/tally".into(), diagnosis: engine },
+        ])
+    }
+
+    #[test]
+    fn the_text_answers_for_all_sections_and_begins_with_the_worst() {
+        let expected = "\
+Do requests or events fail or wait?      Unknown
+Is some result wrong?                    Yes: Diverged
+Would the next failure lose something?   Yes: ArchiveStalled
+Is there something to improve?           Yes: NotChecked
+
+Engine shop/tally
+Copies differ:
+  FAIL  Diverged: Two.
+        Fix: One.
+Data at risk:
+  note  ArchiveStalled: No bucket.
+        Fix: Restore it.
+Passed:
+  ok    Ready.
+
+Installation
+Advice:
+  warn  NotChecked: Forbidden.
+        Fix: Ask.
+
+Failures: 1, warnings: 1";
+        assert_eq!(report().describe(), expected);
+    }
+
+    #[test]
+    fn the_json_has_the_released_fields_and_order() {
+        let expected = json!({"failures": 1, "warnings": 1, "sections": [
+            {"subject": "Installation", "findings": [
+                {"level": "warning", "reason": "NotChecked", "message": "Forbidden.", "fix": "Ask."},
+            ]},
+            {"subject": "Engine shop/tally", "findings": [
+                {"level": "ok", "message": "Ready."},
+                {"level": "failure", "reason": "Diverged", "message": "Two.", "fix": "One."},
+            ]},
+        ]});
+        assert_eq!(json!(report()), expected);
+    }
 }

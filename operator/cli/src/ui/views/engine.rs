@@ -15,8 +15,8 @@ use crate::util::output::size;
 pub(in crate::ui) fn render(engine: &Engine, history: &History) -> Content {
     let body = html! {
         (heading(engine))
+        (card("Health", health::diagnosis(engine)))
         dl.card.figures { (health::facts(engine)) (fact("Last position", history.end)) }
-        (health::problems(engine))
         @if engine.agents.is_empty() {
             (empty("No agents", "Deploy the application. Its pods appear here when they start."))
         } @else {

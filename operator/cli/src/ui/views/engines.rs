@@ -36,7 +36,7 @@ pub(in crate::ui) fn render(
                     a.button.end href=(View::Commands.link(name)) { "Commands" }
                 }
                 @match engine {
-                    Ok(engine) => { dl.facts { (health::facts(engine)) } (health::problems(engine)) },
+                    Ok(engine) => { (health::diagnosis(engine)) dl.facts { (health::facts(engine)) } },
                     Err(error) => { (notice(Tone::Bad, "Cannot read the engine", &format!("{error:#}"))) },
                 }
             }

@@ -1,21 +1,27 @@
 //! An engine's health, as the list of engines and the overview show it.
 
+use decree_operator::model::reasons::Group;
 use decree_operator::model::subscriptions;
 use maud::{Markup, html};
 
 use super::labels::{agreement, time};
 use crate::client::source::Engine;
-use crate::render::finding::Level;
+use crate::render::diagnosis::{Answer, Verdict};
+use crate::render::finding::{Finding, Level};
 use crate::render::html::{Tone, badge, fact, prose};
 use crate::ui::route::View;
 use crate::util::output::size;
 
 pub(super) fn badges(engine: &Engine) -> Markup {
-    let has = |level: Level| engine.findings.iter().any(|finding| finding.level == level);
+    let diagnosis = &engine.diagnosis;
+    let has = |level: Level| {
+        diagnosis.findings.iter().chain(&diagnosis.notes).any(|finding| finding.level == level)
+    };
     let (tone, health) = match engine.export {
         Some(_) => (Tone::Info, "Export"),
         None if has(Level::Failure) => (Tone::Bad, "Failing"),
         None if has(Level::Warning) => (Tone::Warning, "Needs attention"),
+        None if !diagnosis.gaps.is_empty() => (Tone::Neutral, "No known problem"),
         None => (Tone::Good, "Healthy"),
     };
     html! {
@@ -46,19 +52,43 @@ pub(super) fn facts(engine: &Engine) -> Markup {
     }
 }
 
-/// Each problem, with what to do about it.
-pub(super) fn problems(engine: &Engine) -> Markup {
+/// The four answers, and then each problem with what to do about it. An export has none.
+pub(super) fn diagnosis(engine: &Engine) -> Markup {
+    let diagnosis = &engine.diagnosis;
     html! {
-        @for finding in engine.findings.iter().filter(|finding| finding.level != Level::Ok) {
-            @let reason = finding.reason.as_deref().unwrap_or_default();
-            @let tone = if finding.level == Level::Failure { Tone::Bad } else { Tone::Warning };
-            div class={ "notice " (tone.class()) } {
-                strong { (reason) }
-                p { (prose(&finding.message)) }
-                @if let Some(fix) = &finding.fix { p { b { "What to do: " } (prose(fix)) } }
-                @if reason == "Diverged" { p { a href=(View::Divergence.link(&engine.name)) { "Compare the responses" } } }
-                @if reason == subscriptions::CONDITION { p { a href=(View::Events.link(&engine.name)) { "List the events" } } }
+        @if engine.export.is_none() {
+            dl.facts {
+                @for answer in diagnosis.answers() { (fact(answer.group.question(), badge(tone(&answer), answer.describe()))) }
             }
+        }
+        @for (heading, entries) in diagnosis.headings() {
+            h3 { (heading) }
+            @for entry in entries { (problem(engine, entry.finding)) }
+        }
+        @if !diagnosis.gaps.is_empty() { h3 { "Not checked" } }
+        @for gap in &diagnosis.gaps { p.muted { (prose(&gap.why)) } }
+    }
+}
+
+fn tone(answer: &Answer<'_>) -> Tone {
+    match answer.verdict {
+        Verdict::Yes if answer.group != Group::Advice => Tone::Bad,
+        Verdict::Yes | Verdict::Possibly => Tone::Warning,
+        Verdict::Unknown | Verdict::Accepted => Tone::Neutral,
+        Verdict::No => Tone::Good,
+    }
+}
+
+fn problem(engine: &Engine, finding: &Finding) -> Markup {
+    let reason = finding.reason();
+    let tone = if finding.level == Level::Failure { Tone::Bad } else { Tone::Warning };
+    html! {
+        div class={ "notice " (tone.class()) } {
+            strong { (reason) }
+            p { (prose(&finding.message)) }
+            @if let Some(fix) = &finding.fix { p { b { "What to do: " } (prose(fix)) } }
+            @if reason == "Diverged" { p { a href=(View::Divergence.link(&engine.name)) { "Compare the responses" } } }
+            @if reason == subscriptions::CONDITION { p { a href=(View::Events.link(&engine.name)) { "List the events" } } }
         }
     }
 }

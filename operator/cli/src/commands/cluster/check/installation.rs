@@ -10,7 +10,7 @@ use kube::{Api, Resource, ResourceExt};
 
 use crate::client::agents;
 use crate::client::cluster::{Cluster, refusal_code};
-use crate::client::health::finding::Finding;
+use crate::client::health::finding::{Finding, SERVING};
 
 /// The first release in which native sidecars are on by default.
 const MIN_MINOR_VERSION: u32 = 29;
@@ -35,8 +35,8 @@ pub(super) async fn check(cluster: &Cluster) -> Result<Vec<Finding>> {
         ("the operator", operator(cluster).await),
         ("the webhook", webhook(cluster).await),
     ];
-    let findings =
-        results.map(|(what, result)| result.unwrap_or_else(|error| Finding::unchecked(what, &error)));
+    let findings = results
+        .map(|(what, result)| result.unwrap_or_else(|error| Finding::unchecked(what, SERVING, &error)));
     Ok([version].into_iter().chain(findings).collect())
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 use decree_crds::DecisionEngine;
+use decree_operator::model::reasons::{self, Group, Trait};
 use decree_operator::model::spellings::compares_files;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,7 +16,7 @@ use serde_json::json;
 use super::{installation, voters};
 use crate::client::agents;
 use crate::client::cluster::{Cluster, refusal_code};
-use crate::client::health::finding::{Finding, Level};
+use crate::client::health::finding::{Finding, Level, SERVING};
 use crate::client::sidecar::status::Status;
 use crate::manifest::production::{self, Installation};
 use crate::manifest::workload::{KEDA, items, text};
@@ -42,14 +43,11 @@ const OPTIONAL_KINDS: [Kind; 3] = [
     ("argoproj.io", "v1alpha1", "Rollout"),
 ];
 
-/// Warnings that mean that the running pods may lack settings which the spec has.
-const NOT_IN_EFFECT: [&str; 4] = ["Paused", "PodsOutdated", "ProtocolLevelPending", "SidecarsOutdated"];
-
 pub(super) async fn operator(cluster: &Cluster, deployment: &Deployment) -> Vec<Finding> {
     let mut findings = production::check_operator(deployment);
     match objects(cluster, &deployment.namespace().unwrap_or_default(), &OPERATOR_KINDS).await {
         Ok(objects) => findings.extend(production::check_operator_namespace(deployment, &objects)),
-        Err(error) => findings.push(Finding::unchecked("the operator's policies and alerts", &error)),
+        Err(error) => findings.push(Finding::unchecked("the operator's policies and alerts", &[], &error)),
     }
     findings
 }
@@ -63,7 +61,10 @@ pub(super) async fn extend(
 ) {
     // An engine must not pass for lack of a permission.
     let added = check(cluster, engine, pods).await.unwrap_or_else(|error| {
-        vec![Finding { level: Level::Failure, ..Finding::unchecked("the production settings", &error) }]
+        vec![Finding {
+            level: Level::Failure,
+            ..Finding::unchecked("the production settings", &[Group::NotServing, Group::DataAtRisk], &error)
+        }]
     });
     merge(findings, added);
 }
@@ -82,9 +83,11 @@ async fn check(cluster: &Cluster, engine: &DecisionEngine, pods: &[&Pod]) -> Res
     for (namespace, kind) in optional {
         match objects(cluster, namespace, &[kind]).await {
             Ok(found) => all.extend(found),
-            Err(error) => {
-                unchecked.push(Finding::unchecked(&format!("the {} objects in {namespace}", kind.2), &error))
-            }
+            Err(error) => unchecked.push(Finding::unchecked(
+                &format!("the {} objects in {namespace}", kind.2),
+                SERVING,
+                &error,
+            )),
         }
     }
     // Without a namespace's labels, a policy that needs them is reported.
@@ -140,7 +143,7 @@ fn addresses(slice: &Object) -> Vec<SocketAddr> {
 fn merge(findings: &mut Vec<Finding>, added: Vec<Finding>) {
     findings.retain(|old| old.level == Level::Failure || added.iter().all(|new| new.reason != old.reason));
     for finding in findings.iter_mut() {
-        if finding.reason.as_deref().is_some_and(|reason| NOT_IN_EFFECT.contains(&reason)) {
+        if reasons::has(finding.reason(), Trait::FailsProduction) {
             finding.level = Level::Failure;
         }
     }

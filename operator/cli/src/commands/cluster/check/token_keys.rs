@@ -19,7 +19,7 @@ use kube::{Api, ResourceExt};
 use serde_json::Value;
 
 use crate::client::cluster::{Cluster, Refusal};
-use crate::client::health::finding::Finding;
+use crate::client::health::finding::{Finding, SERVING};
 use crate::util::output::excerpt;
 
 /// The paths that a sidecar reads.
@@ -44,7 +44,9 @@ pub(super) async fn check(cluster: &Cluster, engine: &DecisionEngine, pods: &[&P
         .collect();
     let served = served_keys(cluster).await;
     let mut findings =
-        vec![served.unwrap_or_else(|error| Finding::unchecked("the keys of ServiceAccount tokens", &error))];
+        vec![served.unwrap_or_else(|error| {
+            Finding::unchecked("the keys of ServiceAccount tokens", SERVING, &error)
+        })];
     let namespace = engine.namespace().unwrap_or_default();
     for account in accounts {
         match denied_access(cluster, &namespace, account).await {
@@ -52,6 +54,7 @@ pub(super) async fn check(cluster: &Cluster, engine: &DecisionEngine, pods: &[&P
             Err(error) => {
                 findings.push(Finding::unchecked(
                     "that the agents may read the keys of ServiceAccount tokens",
+                    SERVING,
                     &error,
                 ));
                 break;

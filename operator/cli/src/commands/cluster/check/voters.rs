@@ -1,6 +1,7 @@
 //! Finds the nodes and zones of a group's voters.
 
 use decree_crds::DecisionEngine;
+use decree_operator::model::reasons::Group;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Api, ResourceExt};
 
@@ -32,7 +33,9 @@ pub(super) async fn check(
         {
             match cluster.call(api.get_opt(name)).await {
                 Ok(found) => zone = found.and_then(|found| found.labels().get(ZONE).cloned()),
-                Err(error) => unchecked = Some(Finding::unchecked("the voters' zones", &error)),
+                Err(error) => {
+                    unchecked = Some(Finding::unchecked("the voters' zones", &[Group::DataAtRisk], &error))
+                }
             }
         }
         voters.push(Placement { node, zone });

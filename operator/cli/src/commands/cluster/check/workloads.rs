@@ -9,9 +9,10 @@ use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, ResourceExt};
 
+use super::unexamined;
 use crate::client::agents;
 use crate::client::cluster::Cluster;
-use crate::client::health::finding::{Finding, Section, manual};
+use crate::client::health::finding::{Finding, SERVING, Section, details};
 use crate::util::output::excerpt;
 
 const CONCURRENT_LOOKUPS: usize = 8;
@@ -41,10 +42,10 @@ impl Workloads {
         let mut workloads = Self::default();
         match cluster.call(pods.list(&ListParams::default().labels(labels::ENGINE))).await {
             Ok(pods) => workloads.pods = pods.items,
-            Err(error) => findings.push(Finding::unchecked("for pods without an engine", &error)),
+            Err(error) => findings.push(Finding::unchecked("for pods without an engine", SERVING, &error)),
         }
         if let Err(error) = workloads.find_failures(cluster, &events).await {
-            findings.push(Finding::unchecked("pod creation", &error));
+            findings.push(Finding::unchecked("pod creation", SERVING, &error));
         }
         workloads
     }
@@ -89,7 +90,7 @@ impl Workloads {
         }
         let cause = excerpt(event.message.as_deref().unwrap_or_default(), MESSAGE_LENGTH);
         let message = format!("{kind} {} cannot create pods: {cause}", controller.name_any());
-        let fix = format!("Correct this before you restart or delete any agent. {}", manual("FailedCreate"));
+        let fix = format!("Correct this before you restart or delete any agent. {}", details("FailedCreate"));
         let key = (controller.namespace().unwrap_or_default(), engine.to_owned());
         self.failures.entry(key).or_default().push(Finding::failure("FailedCreate", message, fix));
     }
@@ -132,7 +133,7 @@ impl Workloads {
             .into_iter()
             .map(|((namespace, name), findings)| Section {
                 subject: format!("Engine {namespace}/{name}"),
-                findings,
+                diagnosis: unexamined(findings),
             })
             .collect()
     }
@@ -231,7 +232,8 @@ mod tests {
         assert!(workloads.without_engine(&[engine("shop")]).is_empty());
         let text = workloads.without_engine(&[engine("other")])[0].to_string();
         assert!(
-            text.starts_with("Engine shop/tally\n  FAIL  EngineMissing: ") && text.contains("web-0"),
+            text.starts_with("Engine shop/tally\nNot serving:\n  FAIL  EngineMissing: ")
+                && text.contains("web-0"),
             "{text}"
         );
         workloads.pods[0].status = from_value(json!({"phase": "Succeeded"})).unwrap();
