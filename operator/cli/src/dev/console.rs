@@ -5,11 +5,16 @@ use std::io::IsTerminal;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
+use decree_operator::model::reasons::Group;
 use regex::Regex;
 use serde_json::{Map, Value};
 
 use super::correction;
 use crate::util::output;
+
+mod recap;
+
+pub(super) use recap::{Compared, Topic, recap};
 
 const OWN_NAME: &str = "decree";
 /// ANSI colors, chosen by an agent's number.
@@ -46,11 +51,28 @@ pub(super) fn align<'a>(sources: impl Iterator<Item = &'a String>) {
     NAME_WIDTH.fetch_max(sources.map(String::len).max().unwrap_or_default(), Ordering::Relaxed);
 }
 
-/// Prints a message of `decree dev` itself.
+/// Prints a message of `decree dev` itself. One that begins with `warning: ` is repeated at the end of the run.
 pub(super) fn announce(text: &str) {
+    if text.starts_with("warning: ") {
+        recap().add(Group::Advice, Topic::Run, text);
+    }
     for line in text.lines() {
         correction::collect(line);
         print(OWN_NAME, line);
+    }
+}
+
+/// Prints a finding about the application or the flags, and repeats it at the end of the run.
+pub(super) fn report(group: Group, text: &str) {
+    announce(text);
+    recap().add(group, Topic::Run, text);
+}
+
+/// Prints the findings of this run again, if it had any.
+pub(super) fn repeat_findings() {
+    let lines = recap().lines();
+    for line in lines {
+        print(OWN_NAME, &line);
     }
 }
 

@@ -8,12 +8,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use decree_wire::heartbeat::reason;
 use decree_wire::rollout::{Activation, Role};
 
 use super::agent::Duty;
 use super::class::{Class, Statuses, latest_report};
 use super::configuration::Configuration;
-use super::console::announce;
+use super::console::{Topic, announce, recap};
 use super::exit_check;
 use super::state::StateDir;
 use crate::client::sidecar::status::Status;
@@ -61,8 +62,14 @@ impl Rollouts<'_> {
                 }
             };
             for class in self.classes.iter().filter(|class| class.launch.rollout.is_some()) {
-                if let Err(error) = Box::pin(self.roll_out(class, revision)).await {
-                    class.announce(&format!("{error:#}"));
+                let topic = Topic::Handover(class.launch.class.clone());
+                match Box::pin(self.roll_out(class, revision)).await {
+                    Ok(()) => recap().set_current(&topic, false),
+                    Err(error) => {
+                        let text = format!("{error:#}");
+                        class.announce(&text);
+                        recap().add_reason(reason::HANDOVER_FAILED, topic, &text);
+                    }
                 }
             }
         }

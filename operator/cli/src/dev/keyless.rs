@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use decree_operator::model::reasons::Group;
 use decree_wire::key::{KeyRule, KeySource};
 use tokio::time::timeout;
 
 use super::agent::Agent;
 use super::class::{Class, Statuses};
-use super::console::announce;
+use super::console::report;
 use crate::client::sidecar::status::WithoutKey;
 use crate::render::compare::response::hide_credentials;
 
@@ -25,7 +26,7 @@ impl Reporter {
             for found in status.iter().flat_map(|status| &status.without_key) {
                 if self.0.insert((found.reason.clone(), found.rule)) {
                     let request = describe_request(agent, found.position).await;
-                    announce(&explain(found, &concurrency.rules, request.as_deref()));
+                    report(Group::Advice, &explain(found, &concurrency.rules, request.as_deref()));
                 }
             }
         }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use decree_wire::heartbeat::reason;
+use decree_operator::model::reasons::{self, Group, Trait};
+use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::rollout::Step;
 use decree_wire::settings::{SUBSCRIPTIONS_LEVEL, Settings};
 use futures::future::join_all;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::agent::{Agent, Duty};
 use super::class::{Class, Statuses};
-use super::console::announce;
+use super::console::{Compared, Topic, announce, recap, report};
 use super::process_checks::ProcessChecks;
 use super::progress::Progress;
 use super::state::StateDir;
@@ -26,19 +27,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter problems, such as an election, are not reported.
 const PROBLEM_DELAY: Duration = Duration::from_secs(5);
-
-/// Problems that do not go away by themselves, and are reported at once.
-const FINAL_PROBLEMS: [&str; 9] = [
-    reason::HANDOVER_FAILED,
-    reason::POISONED,
-    reason::NOT_DETERMINISTIC,
-    reason::HISTORY_MISMATCH,
-    reason::SNAPSHOT_REJECTED,
-    reason::STREAM_STOPPED,
-    reason::HANDLER_OVERDUE,
-    reason::HOOK_WARNING,
-    reason::LATE_CALL,
-];
 /// How long a shutdown waits for the statuses of the last commands to reach the log.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -100,6 +88,13 @@ pub(super) async fn run(
         report_dropped_credentials(&statuses, &mut reported_credentials);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(agent, &status.clone().unwrap_or_default(), state, has_started);
+            // An agent that does not respond may still have its problems.
+            if status.is_some() {
+                recap().update_troubles(
+                    &agent.name,
+                    &Vec::from_iter(reporter.problems.keys().map(String::as_str)),
+                );
+            }
         }
         if !has_started && are_ready(agents.iter().copied(), &statuses) {
             has_started = true;
@@ -113,6 +108,7 @@ pub(super) async fn run(
                 class.ready_at.get_or_init(|| ready.position().unwrap_or_default());
             }
             report_missing_hook(class, &class_statuses, is_reported).await;
+            update_differences(class, &class_statuses);
             keyless.update(class, &class_statuses).await;
             class.publish(class_statuses);
         }
@@ -202,14 +198,49 @@ fn announce_addresses(classes: &[Class<'_>], upstreams: &[LocalUpstream]) {
 
 /// Every agent of the class has the same problem, so it is reported once.
 async fn report_missing_hook(class: &Class<'_>, statuses: &Statuses, is_reported: &mut bool) {
+    let topic = || Topic::Hook(class.launch.class.clone());
     let mut troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
     if !*is_reported && let Some(trouble) = troubles.find(|trouble| trouble.reason == reason::HOOK_NOT_LOADED)
     {
         let why = hook::explain(&trouble.message, class.launch.hook, runtime::detect(class.agents).await);
-        announce(&format!("{}: {why}", trouble.reason));
+        let text = format!("{}: {why}", trouble.reason);
+        announce(&text);
+        recap().add_reason(&trouble.reason, topic(), &text);
         *is_reported = true;
     }
-    *is_reported &= !are_ready(class.agents.iter(), statuses);
+    if *is_reported && are_ready(class.agents.iter(), statuses) {
+        *is_reported = false;
+        recap().set_current(&topic(), false);
+    }
+}
+
+/// Ends the findings about a difference while all copies agree, as after a rebuild, and resumes them if it returns.
+fn update_differences(class: &Class<'_>, statuses: &Statuses) {
+    let mut digests = Vec::new();
+    let mut states = Vec::new();
+    for (_, status) in class.agents.iter().zip(statuses).filter(|(agent, _)| !agent.is_spare()) {
+        let replica =
+            status.as_ref().filter(|status| status.ready).and_then(|status| status.replica.as_ref());
+        let digest = replica.and_then(|replica| replica.digest.as_ref());
+        let state = replica.and_then(|replica| replica.state_check.as_ref());
+        digests.push(digest.map(|digest| (digest.position.0, digest.hash.as_str())));
+        states.push(state.map(|state| (state.position.0, state.hash.as_str())));
+    }
+    for (compared, hashes) in [(Compared::Digests, digests), (Compared::StateChecks, states)] {
+        if let Some(is_different) = differ(&hashes) {
+            recap().set_current(&Topic::Difference(class.launch.class.clone(), compared), is_different);
+        }
+    }
+}
+
+/// Whether the copies' hashes differ. Each comes with its position. `None` if they cannot all be compared.
+fn differ(hashes: &[Option<(u64, &str)>]) -> Option<bool> {
+    let known = || hashes.iter().flatten();
+    if known().any(|(position, hash)| known().any(|other| other.0 == *position && other.1 != *hash)) {
+        return Some(true);
+    }
+    let are_equal = hashes.len() > 1 && hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0]);
+    are_equal.then_some(false)
 }
 
 /// Waits until the next run can check its replay against every response that a client has received.
@@ -231,7 +262,7 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
 fn report_dropped_credentials(statuses: &Statuses, reported: &mut BTreeSet<String>) {
     for name in statuses.iter().flatten().flat_map(|status| &status.unchecked_credentials) {
         if reported.insert(name.clone()) {
-            announce(&credentials::explain_unchecked(name));
+            report(Group::Advice, &credentials::explain_unchecked(name));
         }
     }
     let troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
@@ -239,10 +270,13 @@ fn report_dropped_credentials(statuses: &Statuses, reported: &mut BTreeSet<Strin
         let (what, flags) = credentials::explain(&trouble.message)
             .unwrap_or((&trouble.message, "--store-header NAME".into()));
         if reported.insert(flags.clone()) {
-            announce(&format!(
-                "{}: {what} To store them in the log, run decree dev again with:\n  {flags}",
-                trouble.reason
-            ));
+            report(
+                Group::Advice,
+                &format!(
+                    "{}: {what} To store them in the log, run decree dev again with:\n  {flags}",
+                    trouble.reason
+                ),
+            );
         }
     }
 }
@@ -292,57 +326,57 @@ impl Reporter {
         self.problems.retain(|reason, _| troubles.clone().any(|trouble| trouble.reason == *reason));
         for trouble in troubles {
             let since = self.problems.entry(trouble.reason.clone()).or_insert(Some(Instant::now()));
-            let is_final = FINAL_PROBLEMS.contains(&trouble.reason.as_str());
+            let is_final = reasons::has(&trouble.reason, Trait::Final);
             if since.take_if(|since| is_final || since.elapsed() >= PROBLEM_DELAY).is_none() {
                 continue;
             }
-            // The sidecar's own advice is for Kubernetes.
-            match (status.blocked_at(), trouble.reason.as_str()) {
-                (Some(position), reason::POISONED) => {
-                    let skip = if state.may_skip(position) {
-                        format!(", or add --skip {position}")
-                    } else {
-                        String::new()
-                    };
-                    announce(&format!(
-                        "{name} has halted: the command at position {position} keeps failing. Fix the application \
-                         and run decree dev again{skip}."
-                    ));
-                }
-                (Some(position), reason::APPLICATION_OVERDUE) if state.may_skip(position) => {
-                    announce(&format!(
-                        "{name}: {} To skip it, run decree dev again with --skip {position}.",
-                        trouble.message
-                    ));
-                }
-                (_, reason::HISTORY_MISMATCH) => {
-                    let explanation = explain_mismatch(&trouble.message, status);
-                    announce(&format!("{name} has halted: {}: {explanation}", trouble.reason));
-                    // State that a snapshot lacks is the likelier cause.
-                    if !explanation.contains("restored from the snapshot") {
-                        announce(&format!(
-                            "If the code is unchanged, a replay differs by itself. {}",
-                            compare::REPLAY_CAUSES
-                        ));
-                    }
-                }
-                (_, reason::AWAITING_HANDOVER) if is_first_start(status) => {
-                    announce(&format!("{name} waits for the state of the first copy"));
-                }
-                (_, reason::AWAITING_HANDOVER) => {
-                    announce(&format!("{name} waits for the state of the previous revision"));
-                }
-                (_, reason::HANDOVER_FAILED) => {
-                    let failure = status.rollout.as_ref().and_then(|report| report.failure.as_ref());
-                    announce(&format!(
-                        "{name} cannot take over the state: {}. Fix the application and send SIGHUP, or run decree \
-                         dev again with --reset to delete the log.",
-                        failure.map_or("the handover was aborted", |failure| failure.why.as_str())
-                    ));
-                }
-                _ => announce(&format!("{name}: {}: {}", trouble.reason, trouble.message)),
-            }
+            let text = explain(name, trouble, status, state);
+            announce(&text);
+            let topic = Topic::Trouble { agent: name.clone(), reason: trouble.reason.clone() };
+            recap().add_reason(&trouble.reason, topic, &text);
         }
+    }
+}
+
+/// Describes the trouble of the agent `name`. The sidecar's own advice is for Kubernetes.
+fn explain(name: &str, trouble: &Trouble, status: &Status, state: &StateDir) -> String {
+    match (status.blocked_at(), trouble.reason.as_str()) {
+        (Some(position), reason::POISONED) => {
+            let skip =
+                if state.may_skip(position) { format!(", or add --skip {position}") } else { String::new() };
+            format!(
+                "{name} has halted: the command at position {position} keeps failing. Fix the application and run \
+                 decree dev again{skip}."
+            )
+        }
+        (Some(position), reason::APPLICATION_OVERDUE) if state.may_skip(position) => {
+            format!("{name}: {} To skip it, run decree dev again with --skip {position}.", trouble.message)
+        }
+        (_, reason::HISTORY_MISMATCH) => {
+            let explanation = explain_mismatch(&trouble.message, status);
+            let text = format!("{name} has halted: {}: {explanation}", trouble.reason);
+            // State that a snapshot lacks is the likelier cause.
+            if explanation.contains("restored from the snapshot") {
+                return text;
+            }
+            format!(
+                "{text}\nIf the code is unchanged, a replay differs by itself. {}",
+                compare::REPLAY_CAUSES
+            )
+        }
+        (_, reason::AWAITING_HANDOVER) if is_first_start(status) => {
+            format!("{name} waits for the state of the first copy")
+        }
+        (_, reason::AWAITING_HANDOVER) => format!("{name} waits for the state of the previous revision"),
+        (_, reason::HANDOVER_FAILED) => {
+            let failure = status.rollout.as_ref().and_then(|report| report.failure.as_ref());
+            format!(
+                "{name} cannot take over the state: {}. Fix the application and send SIGHUP, or run decree dev again \
+                 with --reset to delete the log.",
+                failure.map_or("the handover was aborted", |failure| failure.why.as_str())
+            )
+        }
+        _ => format!("{name}: {}: {}", trouble.reason, trouble.message),
     }
 }
 
@@ -366,4 +400,20 @@ fn explain_mismatch(message: &str, status: &Status) -> String {
         "{difference}. Run decree dev again with the earlier code, then edit it and send SIGHUP. To accept the \
          difference, {accept}"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_ends_only_when_every_copy_agrees_at_one_position() {
+        let same = Some((4, "a"));
+        assert_eq!(differ(&[same, same, same]), Some(false));
+        assert_eq!(differ(&[same, None, Some((4, "b"))]), Some(true));
+        for other in [None, Some((5, "b"))] {
+            assert_eq!(differ(&[same, same, other]), None);
+        }
+        assert_eq!(differ(&[same]), None);
+    }
 }

@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, bail};
+use decree_operator::model::reasons::Group;
 use tokio::time::sleep;
 
 use super::class::Class;
-use super::console::announce;
+use super::console::{Topic, announce, recap, report};
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
 
@@ -123,7 +124,7 @@ impl<'a> ProcessChecks<'a> {
         self.report_files(&files);
         if let Some(warning) = database {
             self.has_reported_database.set(true);
-            announce(&warning);
+            report(Group::CopiesDiffer, &warning);
         }
         self.report_workers(&opened);
         if is_thorough && !self.has_reported_uncompared.get() {
@@ -143,6 +144,7 @@ impl<'a> ProcessChecks<'a> {
             if tokio::task::spawn_blocking(search).await.unwrap_or(false) {
                 self.has_reported_uncompared.set(true);
                 class.announce(UNCOMPARED_ADVICE);
+                recap().add(Group::Advice, Topic::Run, UNCOMPARED_ADVICE);
             }
         }
     }
@@ -161,7 +163,7 @@ impl<'a> ProcessChecks<'a> {
                 continue;
             }
             let why = shared_files::explain(file);
-            announce(&format!("SHARED FILE: {why}"));
+            report(Group::CopiesDiffer, &format!("SHARED FILE: {why}"));
             self.state.add_shared_file(file).unwrap_or_else(|error| announce(&format!("{error:#}")));
             for agent in self.classes.iter().flat_map(|class| class.agents) {
                 agent.replay_refusal.get_or_init(|| why.clone());
@@ -178,7 +180,10 @@ impl<'a> ProcessChecks<'a> {
                     && self.workers.borrow_mut().was_replaced(copy, is_ready)
                 {
                     if !self.has_explained_workers.replace(true) {
-                        announce(&workers::explain(&agent.name, class.launch.has_process_check()));
+                        report(
+                            Group::DataAtRisk,
+                            &workers::explain(&agent.name, class.launch.has_process_check()),
+                        );
                     }
                     agent.lost_worker.notify_waiters();
                 }

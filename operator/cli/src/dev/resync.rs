@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::class::{Class, latest_report};
 use super::configuration::Configuration;
-use super::console::announce;
+use super::console::{announce, recap};
 use super::state::write;
 use crate::util::input::read_json;
 
@@ -115,6 +115,7 @@ fn report_completion(class: &Class<'_>) -> bool {
         for agent in class.agents {
             agent.diverged_at.set(None);
         }
+        recap().end_differences(&class.launch.class);
     }
     has_completed
 }

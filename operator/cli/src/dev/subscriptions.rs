@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use decree_crds::DecisionEngine;
+use decree_operator::model::conditions::Alert;
 use decree_operator::model::subscriptions::{PAUSED, findings};
 use decree_wire::subscription::SubscriptionReport;
 use futures::future::join_all;
 
 use super::class::{Class, Statuses};
-use super::console::announce;
+use super::console::{Topic, announce, recap};
 use super::spec::LocalSpec;
 use super::state::Saved;
 
@@ -42,20 +43,34 @@ fn reports(statuses: &Statuses) -> Vec<&SubscriptionReport> {
 pub(super) async fn report(class: &Class<'_>, engine: &DecisionEngine) {
     let mut statuses = class.statuses.subscribe();
     let mut printed = BTreeSet::new();
+    let topic = Topic::Subscriptions(class.launch.class.clone());
     // The advised commands then address this run, and not a cluster.
     let mut engine = engine.clone();
     engine.metadata.name = None;
     while statuses.changed().await.is_ok() {
         let now = jiff::Timestamp::now().as_millisecond();
-        let found = findings(&engine, &reports(&statuses.borrow_and_update()), now);
+        let current = statuses.borrow_and_update();
+        let reports = reports(&current);
+        let found = findings(&engine, &reports, now);
         let problems = found.iter().filter(|alert| alert.reason != PAUSED);
-        let lines: BTreeSet<_> =
-            problems.map(|alert| format!("{}: {}", alert.reason, alert.message)).collect();
+        let lines: BTreeSet<_> = problems.clone().map(describe).collect();
         for line in lines.difference(&printed) {
             announce(line);
         }
+        // Without a report, nothing shows that a problem has ended.
+        if !reports.is_empty() {
+            let mut recap = recap();
+            recap.set_current(&topic, false);
+            for alert in problems {
+                recap.add_reason(alert.reason, topic.clone(), &describe(alert));
+            }
+        }
         printed = lines;
     }
+}
+
+fn describe(alert: &Alert) -> String {
+    format!("{}: {}", alert.reason, alert.message)
 }
 
 /// Waits until the log records the sent events, so that neither the next run nor the replay check repeats any.

@@ -4,7 +4,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{TempDir, tempdir};
 
 use crate::session::Session;
-use crate::support::{client, start, take_snapshot};
+use crate::support::{client, output_before_findings, start, take_snapshot};
 use crate::wait::{wait_equal_files, wait_first_revision, wait_for, wait_output};
 
 const PITFALLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/pitfalls.py");
@@ -53,7 +53,9 @@ fn data_that_is_saved_at_exit_is_kept_by_a_handover_and_fails_the_replay_check()
 
     post(&session, &["/buffered"]);
     assert!(!session.interrupt().unwrap());
-    wait_for("the check's warning", || Ok(session.output().matches(SAVED_AT_EXIT).count() == 2));
+    wait_for("the check's warning", || {
+        Ok(output_before_findings(&session).matches(SAVED_AT_EXIT).count() == 2)
+    });
     assert_order_is_kept(&session);
 }
 
@@ -98,7 +100,7 @@ fn a_bare_run_names_uncompared_data_shared_files_a_removed_token_and_an_mcp_sess
     session.settled().unwrap();
     assert!(session.interrupt().unwrap());
     wait_output(&session, "--state-in-dir -- env");
-    let output = session.output();
+    let output = output_before_findings(&session);
     for text in ["orders.jsonl has changed", "home.db, so each command", "(Mcp-Session-Id)", "--store-header"]
     {
         assert_eq!(output.matches(text).count(), 1, "{text}: {output}");

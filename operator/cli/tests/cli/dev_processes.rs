@@ -29,7 +29,12 @@ fn a_shared_database_is_named_and_neither_the_check_nor_the_next_run_replays_int
     let mut session = start(directory.path(), &[&[RULE, "--check-replay"], &command[..]].concat());
     order(&session);
     assert!(!session.interrupt().unwrap());
-    for text in ["SHARED FILE: the copies share", "shop.db, so each command", "{dir}"] {
+    for text in [
+        "| SHARED FILE: the copies share",
+        "  - SHARED FILE: the copies share",
+        "shop.db, so each command",
+        "{dir}",
+    ] {
         wait_output(&session, text);
     }
     let (code, _, error) =

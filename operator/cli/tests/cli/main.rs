@@ -23,6 +23,7 @@ mod dev_web;
 mod explain;
 mod export;
 mod export_bucket;
+mod findings;
 mod init;
 mod keys;
 mod local_api;

@@ -31,6 +31,9 @@ spec:
 pub(crate) const SECOND_CLASS: &str =
     "  - {class: audit, app: {port: 8000}, replicate: {rules: [{methods: [POST], pathPrefix: /}]}}\n";
 
+/// The line with which `decree dev` begins to repeat its findings.
+pub(crate) const CURRENT_FINDINGS: &str = "Findings of this run, worst first.";
+
 /// For requests that are sent only once, and so must outlast an election on a loaded machine.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -96,6 +99,11 @@ pub(crate) fn take_snapshot(session: &Session) {
     let agent = session.agents().unwrap().remove(0);
     client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
     wait_snapshot(&agent);
+}
+
+/// The output of a run, without the findings that it repeats at its end.
+pub(crate) fn output_before_findings(session: &Session) -> String {
+    session.output().split(CURRENT_FINDINGS).next().unwrap().to_owned()
 }
 
 /// The base URL of the web page.

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use decree_operator::model::reasons::Group;
 use decree_wire::command::Command;
 use decree_wire::heartbeat::Digest;
 use decree_wire::settings::DigestOf;
@@ -22,7 +23,7 @@ use crate::client::sidecar::{Connection, status_code};
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::configuration::Launch;
-use crate::dev::console::announce;
+use crate::dev::console::report;
 use crate::render::compare::difference::{Place, between};
 use crate::render::compare::response::Response;
 
@@ -153,7 +154,7 @@ impl Comparison<'_> {
             }
         }
         if let Some(advice) = self.launch.sessions.notice_mcp(&responses) {
-            announce(advice);
+            report(Group::Advice, advice);
         }
         let mut differences = between(&responses);
         differences.retain(|found| match found.place {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use decree_operator::model::reasons::Group;
 use decree_sidecar::inspect::{RowDifference, first_row_difference};
 use decree_wire::file_state::{self, Part};
 use tokio::sync::watch;
@@ -16,7 +17,7 @@ use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::configuration::Launch;
-use crate::dev::console::announce;
+use crate::dev::console::{Compared, Topic, announce, recap};
 use crate::dev::overrides::STATE_CHECK_INTERVAL;
 
 mod sides;
@@ -115,7 +116,10 @@ pub(super) async fn run(
             let details: String = details.map(|lines| format!("\n{lines}")).collect();
             let position = copies[0].1.position.0;
             let sides = Sides::find(agents, pair, &new, &mut statuses, CHECK_DELAY).await;
-            announce(&format!("DIVERGED at position {position}: {title}{details}"));
+            reports.announce_difference(
+                Compared::StateChecks,
+                &format!("DIVERGED at position {position}: {title}{details}"),
+            );
             let shared_start =
                 launch.shares_first_start || pair.iter().any(|agent| agent.restored.get().is_some());
             let past = match last_equal {
@@ -154,10 +158,12 @@ fn has_commands(statuses: &Statuses) -> bool {
 
 fn report_uncompared(statuses: &Statuses, reports: &Reports) {
     for store in statuses.iter().flatten().flat_map(Status::uncompared_files) {
-        reports.note(format!(
+        let advice = format!(
             "{store} is not compared, because such files differ even if their data is equal. To compare that data, pass \
              --state-check with a path that returns it."
-        ));
+        );
+        recap().add(Group::Advice, Topic::Run, &advice);
+        reports.note(advice);
         if store.ends_with("(H2)") {
             reports.note(H2_ADVICE.into());
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use decree_operator::model::reasons::Group;
 use decree_wire::hook::Runtime;
 
 use super::advice::{Hook, Source, Suspicion, advise, name_cause, suspect_key};
@@ -13,7 +14,7 @@ use super::pattern::Pattern;
 use super::swap::{Swap, WRONG_KEY};
 use crate::dev::agent::Agent;
 use crate::dev::configuration::Launch;
-use crate::dev::console::announce;
+use crate::dev::console::{Compared, Topic, announce, recap};
 use crate::dev::runtime;
 use crate::dev::sessions::Sessions;
 use crate::render::compare::difference::{Difference, Place, with_wildcards};
@@ -67,6 +68,7 @@ pub(super) struct Finding<'a> {
 
 #[derive(Debug)]
 pub(super) struct Reports {
+    class: String,
     hook: Hook,
     evidence: Evidence,
     /// The agent that reorders commands, and its order file.
@@ -105,7 +107,18 @@ impl Reports {
         let reordering = agents.iter().find_map(|agent| Some((agent.name.clone(), agent.order_file()?)));
         let sessions = launch.sessions.clone();
         let restored = agents.iter().map(|agent| (agent.name.clone(), Rc::clone(&agent.restored))).collect();
-        Self { hook, evidence, reordering, sessions, restored, kinds, count, advice, notes }
+        Self {
+            class: launch.class.clone(),
+            hook,
+            evidence,
+            reordering,
+            sessions,
+            restored,
+            kinds,
+            count,
+            advice,
+            notes,
+        }
     }
 
     /// Names the likely cause of a failure, unless a report has done so from the differing values.
@@ -175,10 +188,23 @@ impl Reports {
         if self.count.replace(self.count.get() + 1) == MAX_REPORTS {
             return announce(&format!("more responses differ; only {MAX_REPORTS} kinds are shown"));
         }
-        announce(&describe(subject, &finding));
+        let is_header_only = finding.differences.iter().all(|found| found.place.is_header());
+        let compared = match subject.source {
+            Source::StateCheck => Compared::StateChecks,
+            Source::Command if !is_header_only => Compared::Digests,
+            Source::Command | Source::Read => Compared::Samples,
+        };
+        self.announce_difference(compared, &describe(subject, &finding));
         if !self.explain_by_session(subject, &finding) {
             self.explain(subject.source, &finding, self.hook.for_server_of(&finding.responses));
         }
+    }
+
+    /// Prints a report, and repeats its first line at the end of the run.
+    pub(super) fn announce_difference(&self, compared: Compared, text: &str) {
+        announce(text);
+        let topic = Topic::Difference(self.class.clone(), compared);
+        recap().add(Group::CopiesDiffer, topic, text.lines().next().unwrap_or_default());
     }
 
     /// Weighs the evidence that responses and files have in common.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use decree_operator::model::reasons::Group;
 use decree_wire::comparison::StateHash;
 use decree_wire::settings::ClassSettings;
 use http::{Request, header};
@@ -16,7 +17,7 @@ use super::sample::{self, Sample, Sampler};
 use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
-use crate::dev::console::announce;
+use crate::dev::console::{Compared, report};
 use crate::render::compare::difference::{Place, between};
 use crate::util::output::excerpt;
 
@@ -53,10 +54,13 @@ pub(super) async fn run(
     let subject = Subject::new(Source::StateCheck, "GET", &path, &title);
     let unsuitable = |place: &Place, why: &str| {
         let place = excerpt(&place.to_string(), PLACE_LENGTH);
-        announce(&format!(
-            "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it, or \
+        report(
+            Group::Advice,
+            &format!(
+                "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it, or \
              --state-check-ignore."
-        ));
+            ),
+        );
     };
     match sample {
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
@@ -74,7 +78,10 @@ pub(super) async fn run(
         Ok(Ok(Sample { volatile, .. })) if !volatile.is_empty() => {
             unsuitable(&volatile[0], "changes from one read to the next");
         }
-        _ => announce(&format!("DIVERGED at position {position}: {}", subject.title)),
+        _ => reports.announce_difference(
+            Compared::StateChecks,
+            &format!("DIVERGED at position {position}: {}", subject.title),
+        ),
     }
 }
 
