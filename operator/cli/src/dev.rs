@@ -92,6 +92,7 @@ pub(crate) async fn run(mut options: Options) -> Result<()> {
         console::announce(&format!("using {flags}; to choose for yourself, pass --replicate"));
     }
     let result = Box::pin(run_with(options, &line)).await;
+    console::repeat_findings();
     if let Some(corrected) = line.corrected(has_manifest) {
         console::announce(&format!("To follow the advice above, run:\n  {corrected}"));
     }

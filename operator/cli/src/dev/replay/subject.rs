@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use decree_operator::model::reasons::{self, Trait};
 use decree_wire::document::backtest::LiveCalls;
 use decree_wire::entropy::EntropyKey;
 use decree_wire::heartbeat::{Trouble, reason};
@@ -32,14 +33,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PROBLEM_DELAY: Duration = Duration::from_secs(2);
 /// Limit on unpacking the export and restoring its snapshot.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(1800);
-/// Problems that are not the result of a command, and do not go away.
-const SETUP_PROBLEMS: [&str; 5] = [
-    reason::IMPORT_FAILED,
-    reason::SNAPSHOT_FAILED,
-    reason::SNAPSHOT_DAMAGED,
-    reason::HOOK_NOT_LOADED,
-    reason::VERSION_BEHIND,
-];
 
 /// The settings that the program and the baseline share.
 pub(super) struct Backtest<'a> {
@@ -185,7 +178,7 @@ impl Subject {
                 return Ok(None);
             }
             let setup_problem =
-                troubles(&status).find(|trouble| SETUP_PROBLEMS.contains(&trouble.reason.as_str()));
+                troubles(&status).find(|trouble| reasons::has(&trouble.reason, Trait::StopsBacktest));
             let has_problem =
                 setup_problem.is_some() || self.exit.get().is_some() || status.halted().is_some();
             if !has_problem {
