@@ -76,11 +76,13 @@ fn a_divergence_that_a_rebuild_has_ended_is_no_longer_current() {
     diverge(&session);
     let pid = session.agents().unwrap()[1].application_pid.unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
-    wait_output(&session, "agent-1 is ready again");
-    wait_answer(directory.path(), "No");
+    // The rebuilt copy agrees with the other, and therefore not with its own earlier response.
+    wait_output(&session, "agent-1: NotDeterministic: ");
+    wait_answer(directory.path(), "Yes: NotDeterministic");
 
     let end = stop(session, "  - DIVERGED at position ");
     let (current, ended) = end.split_once(ENDED_FINDINGS).unwrap();
+    assert!(current.contains("  - agent-1: NotDeterministic: "), "{end}");
     assert!(!current.contains("DIVERGED") && ended.contains("DIVERGED"), "{end}");
 }
 
