@@ -34,6 +34,7 @@ mod create;
 mod error;
 pub(crate) mod fuzz;
 mod journal_check;
+mod manifest_check;
 mod purged;
 mod schema;
 mod seed;

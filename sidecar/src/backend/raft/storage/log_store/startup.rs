@@ -9,10 +9,10 @@ use openraft::EntryPayload;
 use super::cache::{ByteBudget, Tail};
 use super::create::Meta;
 use super::error::Error;
-use super::journal_check;
 use super::schema::{Rows, is_malformed, row};
 use super::shared::State;
 use super::write_counter::WriteCounter;
+use super::{journal_check, manifest_check};
 use crate::backend::raft::codec::{self, Kind};
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::types::{LogId, MemberId, StoredMembership};
@@ -36,6 +36,7 @@ pub(super) fn open(path: &Path) -> Result<Opened, Error> {
         if is_malformed(&error) { Error::damage(error.to_string()) } else { Error::io("open")(error) }
     })?;
     journal_check::repair(&path.join("store"))?;
+    manifest_check::verify(&path.join("store"))?;
     let rows = Rows::open(&path.join("store"))?;
     rows.verify_metadata()?;
     let Meta { id } = rows.row(row::META)?.ok_or_else(|| Error::damage("the member ID is missing".into()))?;
