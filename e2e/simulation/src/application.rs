@@ -18,7 +18,7 @@ use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, ROLLING, SAVE_PATH};
 use crate::world::{HandoverStep, TakenStep, World};
-use crate::{failed_writes, handovers, sharing, upstream};
+use crate::{handovers, sharing, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";
@@ -135,7 +135,7 @@ impl Application {
         }
         self.note_rebuild(world, instance);
         if instance.fails_at.take_if(|at| *at == position).is_some() {
-            failed_writes::fail(world, &self.pod, instance, position);
+            fail_write(world, &self.pod, instance, position);
             return outcome(FAILED_WRITE, Bytes::new());
         }
         let revision = Revision { rules: self.revision.rules ^ instance.drift, ..self.revision };
@@ -324,4 +324,23 @@ impl simulation::Application for Application {
         });
         importing.await?
     }
+}
+
+/// Lets the application in `pod` receive the command at `position` without applying it.
+fn fail_write(world: &mut World, pod: &str, instance: &mut Instance, position: Position) {
+    tracing::info!(%position, "the application fails a write");
+    world.count("failed writes");
+    let damage = &mut world.damage[ROLLING];
+    let id = damage.add_defect(pod, position);
+    damage.responses.entry((position, Bytes::new())).or_default().insert(id);
+    let defect = &mut damage.defects[id];
+    defect.is_failed_write = true;
+    if world.scenario.classes[ROLLING].idempotent {
+        // No comparison will find it, so it must not pass on a wrong result from the start.
+        defect.disputed_since = Some(simulation::now());
+    } else {
+        defect.wrong_digest_from = Some(position);
+    }
+    instance.applied.insert(position);
+    instance.defect = Some(id);
 }

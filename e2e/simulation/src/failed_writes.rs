@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::simulation::{self, StoredSnapshot};
 use decree_wire::command::Command;
 use decree_wire::heartbeat::reason;
-use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
 use crate::damage::Defect;
-use crate::instance::Instance;
 use crate::pod::Pod;
 use crate::scenario::{ClassId, ROLLING, class_named};
 use crate::world::World;
@@ -41,25 +38,6 @@ pub(crate) fn inject(cluster: &mut Cluster, victim: &str) {
         instance.fails_at = Some(position);
     }
     clients::await_response(cluster, responding, position);
-}
-
-/// Lets the application in `pod` receive the command at `position` without applying it.
-pub(crate) fn fail(world: &mut World, pod: &str, instance: &mut Instance, position: Position) {
-    tracing::info!(%position, "the application fails a write");
-    world.count("failed writes");
-    let damage = &mut world.damage[ROLLING];
-    let id = damage.add_defect(pod, position);
-    damage.responses.entry((position, Bytes::new())).or_default().insert(id);
-    let defect = &mut damage.defects[id];
-    defect.is_failed_write = true;
-    if world.scenario.classes[ROLLING].idempotent {
-        // No comparison will find it, so it must not pass on a wrong result from the start.
-        defect.disputed_since = Some(simulation::now());
-    } else {
-        defect.wrong_digest_from = Some(position);
-    }
-    instance.applied.insert(position);
-    instance.defect = Some(id);
 }
 
 /// Notes which pods report their missing write.

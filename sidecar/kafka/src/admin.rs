@@ -74,7 +74,9 @@ impl Admin {
         });
         oauth::keep_authenticated(connection, &inner, |inner| inner.rdkafka().inner());
         let brokers = &inner.rdkafka().inner().context().brokers;
-        brokers.add_at_outages(connection, &inner, |inner| inner.rdkafka().inner());
+        brokers.add_at_outages(connection, &inner, |inner, new| {
+            native::add_brokers(inner.rdkafka().inner(), new)
+        });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(clean_up_periodically(Arc::downgrade(&inner)));
         }

@@ -42,7 +42,9 @@ impl Consumer {
         client.set_nonempty_callback(move || wake.notify_one());
         let client = Arc::new(client);
         oauth::keep_authenticated(connection, &client, |consumer| consumer.client());
-        client.context().brokers.add_at_outages(connection, &client, |consumer| consumer.client());
+        let brokers = &client.context().brokers;
+        brokers
+            .add_at_outages(connection, &client, |consumer, new| native::add_brokers(consumer.client(), new));
         let queue = EventQueue::of(client.clone())
             .ok_or_else(|| creation_error(KafkaError::ClientCreation("the consumer has no group".into())))?;
         Ok(Self { client: Some((queue, client)), notify, brokers: connection.brokers() })

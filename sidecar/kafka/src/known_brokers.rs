@@ -10,12 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use rdkafka::ClientContext;
-use rdkafka::client::Client;
 use tokio::sync::watch;
 
 use crate::connection::Connection;
-use crate::native;
 
 /// The most addresses that one client adds. librdkafka cannot remove one, and each takes a thread during an outage.
 const MAX_ADDED: usize = 32;
@@ -60,13 +57,13 @@ impl KnownBrokers {
         self.outages.send_replace(());
     }
 
-    /// Adds the known brokers to the client of `owner` at each outage, for as long as it exists. Does nothing outside a
-    /// Tokio runtime.
-    pub(crate) fn add_at_outages<T: Send + Sync + 'static, C: ClientContext + 'static>(
+    /// Passes the known brokers to `add` at each outage, separated by commas, for as long as `owner` exists. Does nothing
+    /// outside a Tokio runtime.
+    pub(crate) fn add_at_outages<T: Send + Sync + 'static>(
         &self,
         connection: &Connection,
         owner: &Arc<T>,
-        client_of: fn(&T) -> &Client<C>,
+        add: fn(&T, &str),
     ) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let mut outages = self.outages.subscribe();
@@ -81,7 +78,7 @@ impl KnownBrokers {
                 if !new.is_empty()
                     && let Some(alive) = owner.upgrade()
                 {
-                    native::add_brokers(client_of(&alive), &new.join(","));
+                    add(&alive, &new.join(","));
                     // This may have become the last reference, and closing a client blocks.
                     drop(tokio::task::spawn_blocking(move || drop(alive)));
                 }

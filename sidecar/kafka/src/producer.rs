@@ -264,7 +264,8 @@ pub(crate) fn create(connection: &Connection, config: &ClientConfig) -> Result<A
     let producer: Arc<Client> = Arc::new(config.create_with_context(context)?);
     oauth::keep_authenticated(connection, &producer, |producer| producer.client());
     let brokers = &producer.client().context().context.brokers;
-    brokers.add_at_outages(connection, &producer, |producer| producer.client());
+    brokers
+        .add_at_outages(connection, &producer, |producer, new| native::add_brokers(producer.client(), new));
     Ok(producer)
 }
 

@@ -20,7 +20,7 @@ use crate::client::health::finding::{Finding, Level, Section};
 use crate::client::health::{self, engine};
 use crate::render::diagnosis::{Diagnosis, PROBLEMS};
 use crate::util::output::Output;
-use workloads::Workloads;
+use workloads::{Workloads, unexamined};
 
 const CONCURRENT_ENGINES: usize = 4;
 
@@ -95,13 +95,6 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
 fn means_operator_down(finding: &Finding) -> bool {
     finding.level == Level::Failure
         && matches!(finding.reason(), "OperatorMissing" | "OperatorStopped" | "OperatorNotReady")
-}
-
-/// For an engine that is missing, or that the operator ignores.
-fn unexamined(findings: Vec<Finding>) -> Diagnosis {
-    let mut diagnosis = Diagnosis::from(findings);
-    diagnosis.add_gap(PROBLEMS, "The operator does not monitor its pods.");
-    diagnosis
 }
 
 impl Report {

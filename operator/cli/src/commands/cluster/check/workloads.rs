@@ -9,10 +9,10 @@ use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, ResourceExt};
 
-use super::unexamined;
 use crate::client::agents;
 use crate::client::cluster::Cluster;
 use crate::client::health::finding::{Finding, SERVING, Section, details};
+use crate::render::diagnosis::{Diagnosis, PROBLEMS};
 use crate::util::output::excerpt;
 
 const CONCURRENT_LOOKUPS: usize = 8;
@@ -20,6 +20,13 @@ const MESSAGE_LENGTH: usize = 1024;
 
 /// An engine's namespace and name.
 type Key = (String, String);
+
+/// For an engine that is missing, or that the operator ignores.
+pub(super) fn unexamined(findings: Vec<Finding>) -> Diagnosis {
+    let mut diagnosis = Diagnosis::from(findings);
+    diagnosis.add_gap(PROBLEMS, "The operator does not monitor its pods.");
+    diagnosis
+}
 
 #[derive(Default)]
 pub(super) struct Workloads {
