@@ -40,6 +40,7 @@ mod server_errors;
 
 use draft::{Draft, DraftState};
 use export::ReplicaExport;
+use server_errors::ServerErrors;
 
 const LACKS_WRITE: &str = "the application lacks an acknowledged write; see WriteMissing";
 
@@ -163,12 +164,19 @@ impl<'a> Round<'a> {
     }
 
     /// The server errors that may yet turn out to be missing writes. Fails if one has, unless a resync keeps this state.
-    fn server_errors(&self) -> Result<Vec<Position>, Error> {
+    fn server_errors(&self) -> Result<ServerErrors, Error> {
         if self.context.admission.is_chosen() {
-            return Ok(Vec::new());
+            return Ok(ServerErrors::default());
         }
         let history = self.context.state.history.read();
-        if history.missing.is_empty() { Ok(history.unsettled.all()) } else { Err(Error::failed(LACKS_WRITE)) }
+        if !history.missing.is_empty() {
+            return Err(Error::failed(LACKS_WRITE));
+        }
+        Ok(ServerErrors {
+            agent: self.context.options.agent.clone(),
+            commands: history.unsettled.all(),
+            unrecorded: history.unsettled.last_unrecorded(),
+        })
     }
 
     fn digest(&self) -> String {

@@ -12,7 +12,8 @@ use futures::future::BoxFuture;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
-use super::{class_start, server_errors};
+use super::class_start;
+use super::server_errors::ServerErrors;
 use crate::app::Delivery;
 use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
@@ -50,8 +51,8 @@ pub(crate) struct ReplicaExport {
     pub(crate) needs_log_until: Option<Position>,
     /// See [`LoggedEvents::pending`].
     pub(crate) pending: Option<Part>,
-    /// The commands whose server errors may yet turn out to be missing writes.
-    pub(crate) server_errors: Vec<Position>,
+    /// The errors that may yet turn out to be missing writes.
+    pub(crate) server_errors: ServerErrors,
     pub(crate) role: Role,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) queues: Queues,
@@ -92,7 +93,7 @@ impl Export for ReplicaExport {
 
     fn confirm_writes(&self) -> BoxFuture<'_, Result<(), Error>> {
         let next = self.values.last.position.next();
-        Box::pin(server_errors::confirm(&*self.log, &self.role.class, &self.server_errors, next))
+        Box::pin(self.server_errors.confirm(&*self.log, &self.role.class, next))
     }
 
     fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {

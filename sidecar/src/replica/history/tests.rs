@@ -197,6 +197,7 @@ async fn a_server_error_is_unsettled_until_a_client_or_the_log_decides_it_or_it_
     history.observe(&record, Some("a"), 0);
     assert!(!history.missing.is_empty());
     assert_eq!(history.unsettled.all(), [Position(3), Position(4)], "a correction may follow");
+    assert_eq!(history.unsettled.last_unrecorded(), Some(Position(4)));
     tokio::time::advance(Duration::from_secs(2)).await;
     assert_eq!(history.unsettled.first(), Some(Position(4)));
     tokio::time::advance(Duration::from_secs(13)).await;

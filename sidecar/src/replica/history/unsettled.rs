@@ -16,15 +16,22 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a recorded error waits for a correction by the agent that responded to the client.
 const CORRECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// When each error counts as the class's result.
 #[derive(Debug, Default)]
-pub(crate) struct UnsettledErrors(BTreeMap<Position, Instant>);
+pub(crate) struct UnsettledErrors(BTreeMap<Position, Unsettled>);
+
+#[derive(Debug)]
+struct Unsettled {
+    /// When the error counts as the class's result.
+    deadline: Instant,
+    is_recorded: bool,
+}
 
 impl UnsettledErrors {
     pub(crate) fn push(&mut self, command: Position) {
         self.expire();
         if self.0.len() < MAX_COMMANDS {
-            self.0.insert(command, Instant::now() + RECORD_TIMEOUT);
+            self.0
+                .insert(command, Unsettled { deadline: Instant::now() + RECORD_TIMEOUT, is_recorded: false });
         }
     }
 
@@ -32,8 +39,8 @@ impl UnsettledErrors {
     pub(super) fn compare(&mut self, command: Position, is_success: bool) {
         if is_success {
             self.settle(command);
-        } else if let Some(deadline) = self.0.get_mut(&command) {
-            *deadline = Instant::now() + CORRECTION_TIMEOUT;
+        } else if let Some(error) = self.0.get_mut(&command) {
+            *error = Unsettled { deadline: Instant::now() + CORRECTION_TIMEOUT, is_recorded: true };
         }
     }
 
@@ -48,12 +55,21 @@ impl UnsettledErrors {
 
     /// In log order.
     pub(crate) fn all(&self) -> Vec<Position> {
+        self.current().map(|(command, _)| *command).collect()
+    }
+
+    /// The last one whose record the replica has not read.
+    pub(crate) fn last_unrecorded(&self) -> Option<Position> {
+        self.current().rfind(|(_, error)| !error.is_recorded).map(|(command, _)| *command)
+    }
+
+    fn current(&self) -> impl DoubleEndedIterator<Item = (&Position, &Unsettled)> {
         let now = Instant::now();
-        self.0.iter().filter(|(_, deadline)| now < **deadline).map(|(command, _)| *command).collect()
+        self.0.iter().filter(move |(_, error)| now < error.deadline)
     }
 
     fn expire(&mut self) {
-        while self.0.first_key_value().is_some_and(|(_, deadline)| *deadline <= Instant::now()) {
+        while self.0.first_key_value().is_some_and(|(_, error)| error.deadline <= Instant::now()) {
             self.0.pop_first();
         }
     }
