@@ -3,6 +3,7 @@
 //! rdkafka's `StreamConsumer` drops the offsets of EOF and error events, and `BaseConsumer::poll` needs a
 //! thread. This wraps a `BaseConsumer` and reads its queue through the C API instead.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,19 @@ impl Consumer {
         let next_poll = Instant::now() + POLL_INTERVAL;
         let _ = timeout_at(deadline.min(next_poll), self.notify.notified()).await;
         Instant::now() < deadline
+    }
+
+    /// Discards events until `request` completes, so that an outage is noticed in time to try other brokers.
+    pub(crate) async fn polling<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = pin!(request);
+        loop {
+            while self.poll().is_some() {}
+            tokio::select! {
+                biased;
+                response = &mut request => return response,
+                _ = self.wait_for_event(Instant::now() + POLL_INTERVAL) => {}
+            }
+        }
     }
 
     pub(crate) fn client(&self) -> &Arc<BaseConsumer<Context>> {

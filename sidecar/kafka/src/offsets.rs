@@ -52,7 +52,7 @@ impl Admin {
             let consumer = self.offsets_client(group)?;
             let request =
                 native::committed(consumer.client().client(), group, topic, NATIVE_COORDINATOR_TIMEOUT);
-            let response = timeout_at(deadline, request).await.unwrap_or_else(|_| {
+            let response = timeout_at(deadline, consumer.polling(request)).await.unwrap_or_else(|_| {
                 // Only closing the client ends the request.
                 self.close_offsets_client();
                 Err(NativeError { code: Code::OperationTimedOut, detail: COORDINATOR_TIMED_OUT.into() })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_kafka::{Admin, Connection, Error, Producer, ProducerSettings, Reader, ReaderSettings};
 use parking_lot::Mutex;
-use rdkafka::mocking::MockCluster;
+use rdkafka::mocking::{MockCluster, MockCoordinator};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -37,6 +37,7 @@ async fn the_known_brokers_are_tried_while_the_only_bootstrap_server_stays_down(
     let cluster = MockCluster::new(2).unwrap();
     cluster.create_topic("t", 1, 2).unwrap();
     cluster.partition_leader("t", 0, Some(1)).unwrap();
+    cluster.coordinator(MockCoordinator::Group("g".into()), 2).unwrap();
     let connection = Connection::plain(cluster.bootstrap_servers().split(',').take(1), "test");
     let settings = ProducerSettings { delivery_limit: CALL_TIMEOUT, ..ProducerSettings::default() };
     let open_reader = || Reader::open(&connection, ReaderSettings::new("t", 0, "g")).unwrap();
@@ -44,7 +45,7 @@ async fn the_known_brokers_are_tried_while_the_only_bootstrap_server_stays_down(
     let admin = Admin::open(&connection, CALL_TIMEOUT).unwrap();
     let mut reader = open_reader();
     until("an append", async || producer.send("t", &numbered(0)).await.is_ok()).await;
-    until("a response", async || admin.brokers().await.is_ok()).await;
+    until("a response", async || admin.watermarks("t").await.is_ok()).await;
     until_read(&mut reader, "0").await;
 
     cluster.broker_down(1).unwrap();
@@ -54,12 +55,13 @@ async fn the_known_brokers_are_tried_while_the_only_bootstrap_server_stays_down(
     })
     .await;
     assert!(producer.send("t", &numbered(1)).await.is_err());
-    assert!(admin.brokers().await.is_err());
+    assert!(admin.watermarks("t").await.is_err());
 
     cluster.partition_leader("t", 0, Some(2)).unwrap();
     cluster.broker_up(2).unwrap();
     until("an append after the outage", async || producer.send("t", &numbered(2)).await.is_ok()).await;
-    until("a response after the outage", async || admin.brokers().await == Ok(1)).await;
+    until("a response after the outage", async || admin.watermarks("t").await.is_ok()).await;
+    until("the committed offset", async || admin.committed("g", "t").await.is_ok()).await;
     until_read(&mut reader, "2").await;
     until_read(&mut open_reader(), "2").await;
 }
@@ -83,14 +85,16 @@ async fn relay(target: Arc<Mutex<String>>) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_that_have_all_moved_are_found_through_the_bootstrap_server() {
     let before = MockCluster::new(1).unwrap();
-    let after = MockCluster::new(2).unwrap();
+    let after = MockCluster::new(1).unwrap();
+    before.create_topic("before", 1, 1).unwrap();
+    after.create_topic("after", 1, 1).unwrap();
     let target = Arc::new(Mutex::new(before.bootstrap_servers()));
     let connection = Connection::plain([relay(target.clone()).await], "test");
     let admin = Admin::open(&connection, CALL_TIMEOUT).unwrap();
-    until("a response", async || admin.brokers().await == Ok(1)).await;
+    until("a response", async || admin.watermarks("before").await.is_ok()).await;
 
     before.broker_down(1).unwrap();
-    until("the outage is reported", async || admin.brokers().await.is_err()).await;
-    *target.lock() = after.bootstrap_servers().split(',').next().unwrap().to_owned();
-    until("the moved brokers respond", async || admin.brokers().await == Ok(2)).await;
+    until("the outage is reported", async || admin.watermarks("before").await.is_err()).await;
+    *target.lock() = after.bootstrap_servers();
+    until("the moved brokers respond", async || admin.watermarks("after").await.is_ok()).await;
 }
