@@ -143,9 +143,19 @@ fn seeds_with_late_hashes_keep_every_invariant_with_every_feature() {
     }
 }
 
+/// In these seeds, the handover begins before the pod has read the record that shows its missing write.
 #[test]
+fn a_write_that_fails_just_before_a_handover_reaches_no_snapshot_or_event() {
+    for seed in [2419, 2443] {
+        let report = run_without_failure(seed..seed + 1);
+        assert!(report.counts.contains_key("failed writes"), "seed {seed}: {report:?}");
+    }
+}
+
+#[test]
+#[ignore = "is slow: cargo verify --full"]
 fn a_pod_that_lacks_a_write_provides_no_snapshot_or_event_and_its_class_recovers() {
-    let report = run_without_failure(FAILED_WRITE_SEEDS.start..FAILED_WRITE_SEEDS.start + 30);
+    let report = run_without_failure(FAILED_WRITE_SEEDS);
     for (what, least) in [
         ("failed writes", 20),
         ("ticks after a snapshot was withheld before the report of a missing write", 1),

@@ -125,7 +125,7 @@ impl AgentFacts {
     pub(crate) fn of(replica: &Handle, handover: Option<&Handover>) -> Self {
         // This comes first, because the end of a resync makes the agent inactive.
         let is_resyncing = handover.is_some_and(Handover::is_resyncing);
-        let unsettled = replica.history().first_unsettled();
+        let unsettled = replica.history().first_unsettled(handover.is_some_and(Handover::is_open));
         let lacks_write = replica.history().lacks_write();
         Self {
             is_inactive: handover.is_some_and(Handover::is_inactive),

@@ -148,8 +148,8 @@ impl SharedHistory {
     }
 
     /// The first command whose server error may still turn out to be a missing write.
-    pub(super) fn first_unsettled(&self) -> Option<Position> {
-        self.history.lock().unsettled.first()
+    pub(super) fn first_unsettled(&self, is_paused: bool) -> Option<Position> {
+        self.history.lock().unsettled.first(is_paused)
     }
 
     pub(super) fn read(&self) -> impl std::ops::Deref<Target = History> {

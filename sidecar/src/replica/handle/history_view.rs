@@ -37,8 +37,10 @@ impl HistoryView<'_> {
     }
 
     /// The first command that the log may yet show to be such a one. Call this before [`Self::lacks_write`].
-    pub(crate) fn first_unsettled(&self) -> Option<Position> {
-        self.state.history.first_unsettled()
+    pub(crate) fn first_unsettled(&self, is_handover_open: bool) -> Option<Position> {
+        // A blocked replica would not read on after the handover either.
+        let is_paused = is_handover_open && self.state.status.progress().blocked_at().is_none();
+        self.state.history.first_unsettled(is_paused)
     }
 
     /// Whether the application is [disputed](crate::replica::dispute), so that it may not speak for its class alone.

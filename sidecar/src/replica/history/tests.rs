@@ -193,13 +193,15 @@ async fn a_server_error_is_unsettled_until_a_client_or_the_log_decides_it_or_it_
         history.unsettled.push(Position(position));
     }
     history.acknowledge(Position(1));
-    assert_eq!(history.unsettled.first(), Some(Position(2)));
+    assert_eq!(history.unsettled.first(false), Some(Position(2)));
     history.observe(&record, Some("a"), 0);
     assert!(!history.missing.is_empty());
     assert_eq!(history.unsettled.all(), [Position(3), Position(4)], "a correction may follow");
     assert_eq!(history.unsettled.last_unrecorded(), Some(Position(4)));
     tokio::time::advance(Duration::from_secs(2)).await;
-    assert_eq!(history.unsettled.first(), Some(Position(4)));
+    assert_eq!(history.unsettled.first(false), Some(Position(4)));
     tokio::time::advance(Duration::from_secs(13)).await;
-    assert_eq!(history.unsettled.first(), None);
+    assert_eq!(history.unsettled.first(true), Some(Position(4)), "a paused replica has not read its record");
+    tokio::time::advance(Duration::from_secs(15)).await;
+    assert_eq!(history.unsettled.first(false), None);
 }

@@ -28,7 +28,7 @@ struct Unsettled {
 
 impl UnsettledErrors {
     pub(crate) fn push(&mut self, command: Position) {
-        self.expire();
+        self.expire(false);
         if self.0.len() < MAX_COMMANDS {
             self.0
                 .insert(command, Unsettled { deadline: Instant::now() + RECORD_TIMEOUT, is_recorded: false });
@@ -48,8 +48,9 @@ impl UnsettledErrors {
         self.0.remove(&command);
     }
 
-    pub(super) fn first(&mut self) -> Option<Position> {
-        self.expire();
+    /// A replica that `is_paused` reads its records later, so the time does not count.
+    pub(super) fn first(&mut self, is_paused: bool) -> Option<Position> {
+        self.expire(is_paused);
         self.0.keys().next().copied()
     }
 
@@ -68,9 +69,16 @@ impl UnsettledErrors {
         self.0.iter().filter(move |(_, error)| now < error.deadline)
     }
 
-    fn expire(&mut self) {
-        while self.0.first_key_value().is_some_and(|(_, error)| error.deadline <= Instant::now()) {
-            self.0.pop_first();
+    fn expire(&mut self, is_paused: bool) {
+        let now = Instant::now();
+        while let Some(mut first) = self.0.first_entry() {
+            if is_paused && !first.get().is_recorded {
+                first.get_mut().deadline = now + RECORD_TIMEOUT;
+            }
+            if now < first.get().deadline {
+                break;
+            }
+            first.remove();
         }
     }
 }
