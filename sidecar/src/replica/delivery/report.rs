@@ -80,11 +80,16 @@ impl Reporter {
     }
 
     pub(crate) fn call_not_recorded(&self, position: Position, request: &str, upstream: &str) {
-        self.suspect(diagnosis::call_not_recorded(position, request, upstream));
+        let suspicion = diagnosis::call_not_recorded(position, request, upstream);
+        self.findings.update(|findings| findings.suspect(suspicion));
     }
 
-    pub(crate) fn suspect(&self, suspicion: Trouble) {
-        self.findings.update(|findings| findings.suspect(suspicion));
+    pub(crate) fn missed_call(&self, suspicion: Trouble) {
+        self.findings.update(|findings| findings.suspect_temporarily(suspicion));
+    }
+
+    pub(crate) fn clear_missed_call(&self) {
+        self.findings.update(Findings::withdraw_temporary_suspicion);
     }
 
     pub(crate) fn handler_overdue(&self, label: &str, after: Duration) {

@@ -64,6 +64,7 @@ impl Observer for WorkerObserver {
         let Some(worker) = self.0.worker.get() else { return };
         let Some(current) = reset.current() else {
             worker.lingering.lock().reset();
+            worker.handler_lingers.notify_one();
             worker.clock().reset();
             return;
         };
@@ -108,6 +109,7 @@ fn reap_once(state: &ReplicaState, worker: &Worker, limit: Duration, report: &Re
         state.history.changed.notify_one();
     }
     let unrecorded = lingering.unrecorded_call.take();
+    let was_reset = std::mem::take(&mut lingering.was_reset);
     let missed_call = lingering.failed.missed_call.take();
     let overdue =
         lingering.find(|handler| handler.is_overdue(limit)).map(|handler| handler.record.label.clone());
@@ -117,8 +119,11 @@ fn reap_once(state: &ReplicaState, worker: &Worker, limit: Duration, report: &Re
     if let Some(call) = unrecorded {
         report.call_not_recorded(call.position, &call.request, &call.upstream);
     }
+    if was_reset {
+        report.clear_missed_call();
+    }
     if let Some(suspicion) = missed_call {
-        report.suspect(suspicion);
+        report.missed_call(suspicion);
     }
     // The handlers of an application that has died stay in the table until it is rebuilt.
     if let Some(label) = overdue

@@ -95,6 +95,8 @@ pub(crate) struct Lingering {
     /// Why the application lacks a handler's work.
     pub(crate) lost: Option<String>,
     pub(crate) unrecorded_call: Option<UnrecordedCall>,
+    /// Set by [`Self::reset`], until the reports about the previous application are withdrawn.
+    pub(crate) was_reset: bool,
 }
 
 impl Lingering {
@@ -117,7 +119,7 @@ impl Lingering {
 
     /// Starts over with an empty application.
     pub(crate) fn reset(&mut self) {
-        *self = Self { table: self.table.take(), ..Self::default() };
+        *self = Self { table: self.table.take(), was_reset: true, ..Self::default() };
         if let Some(table) = &self.table {
             table.erase();
         }

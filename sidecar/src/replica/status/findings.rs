@@ -8,6 +8,8 @@ pub(crate) struct Findings {
     /// How the application contradicts the history. The replica counts as halted once it has reached its head.
     pub(crate) contradiction: Option<Trouble>,
     pub(crate) suspicion: Option<Trouble>,
+    /// The suspicion concerns only the running application, and ends with its rebuild.
+    is_suspicion_temporary: bool,
     /// See [`crate::replica::dispute::Dispute`].
     pub(crate) is_disputed: bool,
     pub(crate) is_outvoted: bool,
@@ -24,7 +26,22 @@ impl Findings {
     /// because later ones tend to follow from it.
     pub(crate) fn suspect(&mut self, found: Trouble) {
         tracing::error!(reason = found.reason, message = found.message, "the application needs attention");
+        self.withdraw_temporary_suspicion();
         self.suspicion.get_or_insert(found);
+    }
+
+    /// Like [`Self::suspect`], for a problem that a rebuild repairs. It hides no other, because that would end with it.
+    pub(crate) fn suspect_temporarily(&mut self, found: Trouble) {
+        if self.suspicion.is_none() {
+            self.suspect(found);
+            self.is_suspicion_temporary = true;
+        }
+    }
+
+    pub(crate) fn withdraw_temporary_suspicion(&mut self) {
+        if std::mem::take(&mut self.is_suspicion_temporary) {
+            self.suspicion = None;
+        }
     }
 
     /// Adds a warning, unless there is one with the same reason.
@@ -48,5 +65,26 @@ impl Findings {
 
     pub(crate) fn clear_warning(&mut self, reason: &str) {
         self.warnings.retain(|warning| warning.reason != reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_suspicion_ends_and_hides_no_lasting_one() {
+        let trouble = |reason: &str| Trouble { reason: reason.into(), message: String::new() };
+        let mut findings = Findings::default();
+        findings.suspect_temporarily(trouble("Temporary"));
+        assert_eq!(findings.suspicion, Some(trouble("Temporary")));
+        findings.withdraw_temporary_suspicion();
+        assert_eq!(findings.suspicion, None);
+
+        findings.suspect_temporarily(trouble("Temporary"));
+        findings.suspect(trouble("Lasting"));
+        findings.suspect_temporarily(trouble("Temporary"));
+        findings.withdraw_temporary_suspicion();
+        assert_eq!(findings.suspicion, Some(trouble("Lasting")));
     }
 }
