@@ -21,8 +21,8 @@ pub(super) fn trouble(replica: &replica::Handle) -> Option<Trouble> {
         reason: reason::LOG_TIME_AHEAD.into(),
         message: format!(
             "Log time is {} ahead of this agent's clock. If this clock is right, schedules, expiry and the time that \
-             commands see stand still for that long. Check the clocks of the agents and of any brokers, and see \
-             docs/troubleshooting.md#logtimeahead.",
+             commands see stand still for that long. Check the clocks of the agents and of any brokers, and run \
+             `decree reason LogTimeAhead`.",
             rounded_duration(lead)
         ),
     })

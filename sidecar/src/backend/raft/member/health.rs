@@ -70,7 +70,7 @@ pub(crate) fn conflict(pod: &str) -> Trouble {
     let message = format!(
         "{pod} has committed entries that the group's leader lacks, probably because other members were restored from \
          older disks. It has stopped serving, and may have the only copy of acknowledged commands. Export its log before \
-         you delete its volume; see docs/troubleshooting.md#logconflict."
+         you delete its volume; `decree reason LogConflict` says how."
     );
     Trouble { reason: reason::LOG_CONFLICT.into(), message }
 }
@@ -79,7 +79,7 @@ pub(crate) fn conflict(pod: &str) -> Trouble {
 pub(crate) fn unusable(pod: &str, cause: &str) -> Trouble {
     let message = format!(
         "The Raft log of {pod} is too damaged to use ({cause}). It is replaced once the other members have a quorum, and \
-         nothing is deleted until then. Start them, or see docs/troubleshooting.md#logdamaged if too few are left."
+         nothing is deleted until then. Start them, or run `decree reason LogDamaged` if too few are left."
     );
     Trouble { reason: reason::LOG_DAMAGED.into(), message }
 }
@@ -108,7 +108,7 @@ fn conflicting_followers(log: &RaftLog) -> Option<Trouble> {
     let message = format!(
         "The group's log lacks commands that these members have committed, probably because others were restored from \
          older disks: {pods}. They have stopped serving, and may have the only copy. Export their logs before you delete \
-         their volumes; see docs/troubleshooting.md#logconflict."
+         their volumes; `decree reason LogConflict` says how."
     );
     Some(Trouble { reason: reason::LOG_CONFLICT.into(), message })
 }
