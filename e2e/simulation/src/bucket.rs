@@ -10,7 +10,7 @@ use decree_sidecar::simulation::{Bucket, StoredSnapshot};
 use crate::process::Process;
 use crate::shared_states::SharingStep;
 use crate::world::World;
-use crate::{disputes, failed_writes};
+use crate::{disputes, missing_writes};
 
 /// One sidecar's connection to the bucket.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ fn set(world: &mut World, name: &str, content: Option<Bytes>) {
         } else if name.contains(".origin-") {
             world.shared.steps.push((SharingStep::OriginSnapshot, snapshot.agent.clone()));
         } else {
-            failed_writes::check_snapshot(world, &snapshot);
+            missing_writes::check_snapshot(world, &snapshot);
             disputes::check_snapshot(world, &snapshot);
         }
         world.snapshots.push(snapshot);

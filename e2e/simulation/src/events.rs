@@ -8,7 +8,7 @@ use decree_wire::position::Position;
 
 use crate::application::response;
 use crate::cluster::Cluster;
-use crate::failed_writes;
+use crate::missing_writes;
 use crate::scenario::{ClassId, FAILED_WRITE};
 use crate::world::World;
 
@@ -57,7 +57,7 @@ impl Topic {
         }
         for (position, outcome) in &events {
             let hash = world.models[class].hash_at(*position).unwrap_or_default();
-            failed_writes::check_events(world, class, pod, simulation::now());
+            missing_writes::check_events(world, class, pod, simulation::now());
             if (outcome.status == FAILED_WRITE
                 || outcome.body != response(&world.scenario.classes[class], hash))
                 && let Err(why) =

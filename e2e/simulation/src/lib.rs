@@ -76,6 +76,7 @@ mod instance;
 mod invariants;
 mod liveness;
 mod log;
+mod missing_writes;
 mod model;
 mod operator;
 mod overlap;

@@ -10,7 +10,7 @@ use crate::application::response;
 use crate::feed::Feed;
 use crate::scenario::{ClassId, Route};
 use crate::world::World;
-use crate::{disputes, failed_writes};
+use crate::{disputes, missing_writes};
 
 /// Longer than any interval between the ballots of an agent that has work.
 const IDLE_AFTER: Duration = Duration::from_secs(12);
@@ -41,7 +41,7 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command, sent: D
 
     let Route { source, receiver, .. } = feed.route;
     if !events.is_empty() {
-        failed_writes::check_events(world, source, &agent, sent);
+        missing_writes::check_events(world, source, &agent, sent);
     }
     let class = &world.scenario.classes[source];
     let model = &world.models[source];
