@@ -36,6 +36,7 @@ fn every_metric_and_label_in_a_query_is_exported() -> Result<()> {
         ("sum by (engine) (decree_operator_engines)", "", "no label engine"),
         ("decree_replica_state{state=~\"running|stopped\"}", "", "never has the value stopped"),
         ("decree_operator_reconcile_total{result!=\"okay\"}", "", "never has the value okay"),
+        ("decree_trouble{reason=\"Divergd\"}", "", "never has the value Divergd"),
         ("sum by (engine) (decree_position)", "{{pod}}", "drops the label pod"),
     ] {
         let error = exported.check(expression, legend).unwrap_err().to_string();
