@@ -242,7 +242,7 @@ fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
     };
     let responses = "If only a duration differs, list its field in the rule's digestIgnore. A differing ID, time or \
                      model's answer is usually part of the state, so make the application deterministic (see \
-                     `decree reason Diverged`).";
+                     docs/troubleshooting.md#diverged).";
     let state = "Delete each pod whose state is wrong, one at a time, to rebuild it from the log.";
     let files = "Delete each pod whose files are wrong, one at a time, or list data that is not state in \
                  app.stateCheckIgnore. Files that differ from the first start need rollout.initialState: FirstPod.";
