@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// A null status stands for an agent that does not respond.
+    /// A null status means that the agent does not respond.
     fn diagnose(findings: Vec<Finding>, statuses: &[Value], digests: Digests) -> Diagnosis {
         let parse =
             |status: &Value| serde_json::from_value(status.clone()).map_err(|error| error.to_string());

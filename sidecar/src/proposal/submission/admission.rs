@@ -18,7 +18,7 @@ use crate::telemetry::metrics::queue::Refusal;
 /// The protocol level from which the queue is on by default. It drops a request whose client leaves, and programs that
 /// were written before it may rely on such a request being ordered.
 const QUEUE_LEVEL: u32 = 21;
-/// Where a command that is not ordered yet stands in relation to recorded calls.
+/// The position assumed for a command that is not ordered yet, so that every recorded call counts as earlier.
 const AFTER_ALL: Position = Position(u64::MAX);
 
 impl<'a> Submission<'a> {

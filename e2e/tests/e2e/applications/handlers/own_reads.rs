@@ -27,7 +27,7 @@ fn a_java_handler_that_reads_its_class_does_not_wait_for_itself() -> Result<()> 
     reads_its_class(Project::java()?)
 }
 
-/// The front stands for the Service. A read that waited for its own handler would get 504.
+/// The class's address in `decree dev` replaces the Service. A read that waited for its own handler would get 504.
 fn reads_its_class(mut project: Project) -> Result<()> {
     project.class["replicate"]["reads"] = json!("Barrier");
     project.class["app"]["deterministic"]["generator"] = json!(5);

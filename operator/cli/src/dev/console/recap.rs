@@ -102,7 +102,7 @@ impl Recap {
         }
     }
 
-    /// Ends the differences of a class for good, because later ones are printed anew.
+    /// Marks the differences of a repaired class as ended. A later difference is a new finding.
     pub(in crate::dev) fn end_differences(&mut self, repaired_class: &str) {
         for entry in &mut self.0 {
             if matches!(&entry.topic, Topic::Difference(class, _) if class == repaired_class) {
