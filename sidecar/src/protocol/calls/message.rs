@@ -16,6 +16,13 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// Leaves room for the largest headers that the HTTP client accepts.
 const MAX_DECODED_BYTES: u64 = MAX_RESPONSE_BYTES as u64 + (1 << 20);
 const COMPRESSION_LEVEL: i32 = 1;
+/// The first byte of a response that was recorded as a stream. Version 1 has no such byte: it is a zstd frame.
+const STREAM_VERSION: u8 = 2;
+
+/// Whether an encoded response is a stream, which sidecars below protocol level 22 cannot decode.
+pub(crate) fn is_stream(encoded: &[u8]) -> bool {
+    encoded.first() == Some(&STREAM_VERSION)
+}
 
 /// Identifies equal requests. Headers are left out, because clients put versions, timeouts and trace IDs there.
 #[derive(Clone, Debug)]
