@@ -1,31 +1,28 @@
 //! Commands with keys: many conversations that each wait for a model, and quick commands beside a slow one.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
 use decree_bench::clients::{Load, Sample, run_clients};
 use decree_bench::http::HttpConnection;
 use decree_bench::numbers::{ms, percentile};
 use decree_bench::rates::Rates;
-use decree_bench::rounds::MEMBERS;
 use decree_bench::server;
-use decree_bench::sidecars::Group;
 use decree_wire::settings::CONCURRENCY_LEVEL;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::http::request::Builder;
 use hyper::{Request, Response};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::group::{self, CONVERSATIONS, Upstream};
 use crate::model::Model;
 
-pub(crate) const CONVERSATIONS: usize = 64;
 const MODEL_TIME: Duration = Duration::from_secs(1);
 const SLOW_TIME: Duration = Duration::from_secs(30);
 /// Keeps the quick commands within the distance that delivery may run ahead of the slow one.
@@ -36,13 +33,11 @@ const CHAT: &[u8] = b"chat";
 const SLOW: &[u8] = b"slow";
 const QUICK: &[u8] = b"quick";
 
-/// Where an application sends its model calls.
-type Upstream = Arc<OnceLock<SocketAddr>>;
-
 pub(crate) async fn run(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start(MODEL_TIME).await?;
     let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
-    let (_group, apis) = start(sidecar, &model).await?;
+    let group = group::start(sidecar, &model, serve, configure).await?;
+    let apis = group.apis();
     let keyed = async |apis: &Vec<_>, load| converse(apis, load).await?.settle(apis).await;
     let direct = async |load| converse(&[alone], load).await;
     rates.compare("Conversations", &[("Decree", apis.clone())], keyed, "Without Decree", direct).await?;
@@ -95,30 +90,11 @@ fn command(key: &str) -> Builder {
     request.header("content-type", "text/plain").header("ce-partitionkey", key)
 }
 
-/// Returns the group and its members' local APIs.
-async fn start(sidecar: &Path, model: &Model) -> Result<(Group, Vec<SocketAddr>)> {
-    let upstreams = <[Upstream; MEMBERS]>::default();
-    let mut ports = Vec::new();
-    for upstream in &upstreams {
-        ports.push(serve(Arc::clone(upstream)).await?.port());
-    }
-    let next = Cell::new(0);
-    let group = Group::start_with(sidecar, MEMBERS, |mut config| {
-        config["classes"][0]["port"] = json!(ports[next.replace(next.get() + 1)]);
-        config["upstreams"] = json!([model.upstream()]);
-        let settings = &mut config["group"]["fixed"]["settings"];
-        settings["level"] = json!(CONCURRENCY_LEVEL);
-        settings["classes"]["bench"]["extensions"] =
-            json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
-        config
-    });
-    let group = group.await?;
-    let mut apis = Vec::new();
-    for (number, upstream) in upstreams.iter().enumerate() {
-        let api = group.api(number).context("find the sidecar")?;
-        apis.push(*upstream.get_or_init(|| api));
-    }
-    Ok((group, apis))
+fn configure(config: &mut Value) {
+    let settings = &mut config["group"]["fixed"]["settings"];
+    settings["level"] = json!(CONCURRENCY_LEVEL);
+    settings["classes"]["bench"]["extensions"] =
+        json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
 }
 
 async fn serve(upstream: Upstream) -> Result<SocketAddr> {
@@ -131,11 +107,9 @@ async fn apply(upstream: Option<SocketAddr>, request: Request<Incoming>) -> Resu
     if body == SLOW {
         sleep(SLOW_TIME).await;
     } else if body == CHAT {
-        let mut call = Request::post("/v1/upstreams/model").header("host", "bench").body(Full::new(body))?;
-        if let Some(position) = position {
-            call.headers_mut().insert("decree-command", position);
-        }
-        let status = HttpConnection::connect(upstream.context("find the model")?).await?.send(call).await?;
+        let response = group::call_model(upstream, position, body).await?;
+        let status = response.status();
+        response.into_body().collect().await?;
         ensure!(status == 200, "a call returned status {status}");
     }
     Ok(Response::default())

@@ -1,22 +1,26 @@
-//! Model benchmark: conversations with keys and recorded calls, in a Raft group of three sidecars on loopback.
+//! Model benchmark: conversations with keys, and recorded or streamed calls, in a Raft group of three sidecars on loopback.
 //!
 //! `cargo bench -p decree-e2e --bench models` builds a release sidecar, and compares it with the application alone.
 //! Pass `-- --sidecar PATH` for another binary.
 
+mod group;
 mod keys;
 mod model;
+mod streams;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use decree_bench::builds::sidecar_or_build;
 use decree_bench::rates::Rates;
 use decree_bench::report::Report;
 use decree_bench::rounds;
 use decree_e2e::TestCluster;
 use decree_e2e::parts::progress::Progress;
+
+use crate::group::CONVERSATIONS;
 
 /// Used only to locate binaries. No test cluster is started.
 const CLUSTER_NAME: &str = "bench";
@@ -27,6 +31,9 @@ struct Arguments {
     /// Seconds for each contestant in each row, divided among the rounds
     #[arg(long, default_value_t = 9)]
     seconds: u64,
+    /// Run only this part
+    #[arg(long)]
+    only: Option<Part>,
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
@@ -37,6 +44,14 @@ struct Arguments {
     bench: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// The rate of conversations, and quick commands beside a slow one
+    Keys,
+    /// The time to the first token, and the longest gap between tokens
+    Streams,
+}
+
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     rounds::ensure_on_disk(&std::env::temp_dir())?;
@@ -45,8 +60,15 @@ fn main() -> Result<()> {
     let rates = Rates {
         report: arguments.report,
         duration: Duration::from_secs(arguments.seconds),
-        clients: vec![keys::CONVERSATIONS],
+        clients: vec![CONVERSATIONS],
         is_spread: true,
     };
-    runtime.block_on(keys::run(rates, &sidecar))
+    let is_selected = |part| arguments.only.is_none_or(|only| only == part);
+    if is_selected(Part::Keys) {
+        runtime.block_on(keys::run(rates.clone(), &sidecar))?;
+    }
+    if is_selected(Part::Streams) {
+        runtime.block_on(streams::run(Rates { clients: vec![1, CONVERSATIONS], ..rates }, &sidecar))?;
+    }
+    Ok(())
 }

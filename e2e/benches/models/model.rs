@@ -1,15 +1,26 @@
 //! A model server that takes a fixed time and no CPU for each call.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
 use decree_bench::server;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Frame, Incoming};
 use hyper::{Request, Response};
 use serde_json::{Value, json};
+use tokio::time::{Instant, Interval, interval_at};
+
+/// One token, as OpenAI's API sends it.
+pub(crate) const EVENT: &str = concat!(
+    r#"data: {"id":"chatcmpl-0123456789","object":"chat.completion.chunk","created":1800000000,"model":"bench","#,
+    r#""choices":[{"index":0,"delta":{"content":" word"},"finish_reason":null}]}"#,
+    "\n\n"
+);
 
 /// Listens on loopback until the process exits.
 pub(crate) struct Model {
@@ -19,6 +30,12 @@ pub(crate) struct Model {
 impl Model {
     pub(crate) async fn start(delay: Duration) -> Result<Self> {
         let address = server::start(move |request| respond(request, delay)).await?;
+        Ok(Self { address })
+    }
+
+    /// A model that sends `tokens` server-sent events, each after `interval`.
+    pub(crate) async fn start_streaming(tokens: usize, interval: Duration) -> Result<Self> {
+        let address = server::start_streaming(move |request| stream(request, tokens, interval)).await?;
         Ok(Self { address })
     }
 
@@ -32,4 +49,33 @@ async fn respond(request: Request<Incoming>, delay: Duration) -> Result<Response
     request.into_body().collect().await?;
     tokio::time::sleep(delay).await;
     Ok(Response::new(Full::from(r#"{"score":0.25}"#)))
+}
+
+async fn stream(request: Request<Incoming>, tokens: usize, interval: Duration) -> Result<Response<Tokens>> {
+    request.into_body().collect().await?;
+    let body = Tokens { remaining: tokens, interval: interval_at(Instant::now() + interval, interval) };
+    Ok(Response::builder().header("content-type", "text/event-stream").body(body)?)
+}
+
+/// The body of a streamed answer.
+struct Tokens {
+    remaining: usize,
+    interval: Interval,
+}
+
+impl Body for Tokens {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.remaining == 0 {
+            return Poll::Ready(None);
+        }
+        ready!(self.interval.poll_tick(context));
+        self.remaining -= 1;
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_static(EVENT.as_bytes())))))
+    }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HOST;
 use hyper::http::request::Builder;
@@ -57,13 +58,18 @@ impl HttpConnection {
 
     pub async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
         let exchange = async {
-            self.connection.ready().await?;
-            let response = self.connection.send_request(request).await?;
+            let response = self.open(request).await?;
             let status = response.status().as_u16();
             response.into_body().collect().await?;
             anyhow::Ok(status)
         };
         tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context("request timed out")?
+    }
+
+    /// Returns at the response's headers. The caller sets the timeout.
+    pub async fn open(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<hyper::Response<Incoming>> {
+        self.connection.ready().await?;
+        Ok(self.connection.send_request(request).await?)
     }
 }
 

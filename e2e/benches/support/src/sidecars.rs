@@ -178,6 +178,11 @@ impl Group {
         self.endpoints.iter().map(|endpoints| endpoints.api).collect()
     }
 
+    /// The replicating proxies, leader first.
+    pub fn proxies(&self) -> Vec<SocketAddr> {
+        self.endpoints.iter().map(|endpoints| endpoints.replicate).collect()
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
