@@ -23,6 +23,7 @@ mod recorded_calls;
 pub(crate) mod session;
 mod state_checks;
 mod stores;
+pub(crate) mod streamed_conversation;
 pub(crate) mod triage;
 mod tutorial;
 mod upgrade;

@@ -44,6 +44,7 @@ mod rollout;
 mod settings;
 mod sidecar_crash;
 mod snapshots;
+mod streamed_conversation;
 mod suspect;
 mod traces;
 mod upstreams;

@@ -256,6 +256,7 @@ fn fetch_parts(
         "guarantees::snapshots::",
         "guarantees::handover::",
         "guarantees::exactly_once::",
+        "guarantees::streamed_conversation::",
         "serial::backup::",
         "serial::brokers::",
         shard::DAY,

@@ -35,6 +35,7 @@ pub(crate) const BY_PREFIX: &[(&str, Shard)] = &[
     ("guarantees::backup::", Shard::State),
     ("guarantees::handover::", Shard::State),
     ("guarantees::snapshots::", Shard::State),
+    ("guarantees::streamed_conversation::", Shard::State),
     ("newest_kubernetes::", Shard::NewestKubernetes),
     (DAY, Shard::Day),
     ("serial::group_", Shard::RaftFaults),

@@ -1,0 +1,101 @@
+//! An unmodified assistant streams its model's answers and calls its tool once, through faults on Raft.
+
+pub(crate) mod client;
+pub(crate) mod scenario;
+pub(crate) mod services;
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use super::session::{Session, until};
+use super::{problems, programs, restore_second_agent, run, start};
+use scenario::{AGENT, Deployment, Snapshots};
+use services::Services;
+
+#[test]
+#[ignore = "needs Node: cargo verify --full"]
+fn the_copies_stay_equal_through_kills_a_restore_of_commands_and_an_export() -> Result<()> {
+    converse(Snapshots::Commands)
+}
+
+#[test]
+#[ignore = "needs Node: cargo verify --full"]
+fn the_copies_stay_equal_through_kills_a_restore_a_handover_and_an_export() -> Result<()> {
+    converse(Snapshots::State)
+}
+
+fn converse(snapshots: Snapshots) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let services = Services::start_on_loopback()?;
+    let file = directory.path().join("engine.json");
+    std::fs::write(&file, scenario::engine(&services, snapshots).to_string())?;
+    let manifest = format!("-f{}", file.display());
+    let variable = format!("SERVICES_URL={}", services.url);
+    // A copy that reorders commands would delay its clients' tokens.
+    let arguments = [&manifest, "--no-reorder", "--start-timeout=90", "--", "env", &variable, "node", AGENT];
+    let session = start(directory.path(), &arguments)?;
+    scenario::converse(&Dev { session, directory: directory.path() }, &services, snapshots)
+}
+
+struct Dev<'a> {
+    session: Session,
+    directory: &'a Path,
+}
+
+impl Dev<'_> {
+    fn wait_output(&self, text: &str) -> Result<()> {
+        until(text, || Ok(self.session.output().contains(text).then_some(())))
+    }
+}
+
+impl Deployment for Dev<'_> {
+    fn url(&self) -> &str {
+        &self.session.url
+    }
+
+    fn states(&self) -> Result<Vec<Value>> {
+        let states = until("equal digests without a problem", || {
+            let settled = self.session.settled()?;
+            let mut states = Vec::new();
+            for (agent, replica) in &settled {
+                ensure!(replica["digest"] == settled[0].1["digest"], "{settled:?}");
+                ensure!(problems(agent)?.is_empty(), "{}: {:?}", agent.name, problems(agent)?);
+                states.push(agent.get("/state")?);
+            }
+            Ok(Some(states))
+        })?;
+        // A rebuild would hide an alarm from the status.
+        let output = self.session.output();
+        for alarm in ["DIVERGED", "Disputed", "NotDeterministic", "DirectCall"] {
+            ensure!(!output.contains(alarm), "{output}");
+        }
+        Ok(states)
+    }
+
+    fn kill(&self, name: &str) -> Result<()> {
+        self.session.agents()?.iter().find(|agent| agent.name == name).context("find the agent")?.kill()
+    }
+
+    fn restore(&self) -> Result<()> {
+        restore_second_agent(&self.session)
+    }
+
+    fn begin_handover(&self) -> Result<()> {
+        kill_process(Pid::from_child(&self.session.process), Signal::HUP)?;
+        self.wait_output("starting revision 2")
+    }
+
+    fn finish_handover(&self) -> Result<()> {
+        self.wait_output("every copy runs revision 2")
+    }
+
+    fn export(&self, file: &Path) -> Result<()> {
+        let mut export = Command::new(programs()?.join("decree"));
+        run(export.args(["export", "--state-dir=state", "-o"]).arg(file).current_dir(self.directory))
+            .map(drop)
+    }
+}

@@ -1,0 +1,240 @@
+//! The conversations and faults that the tests on loopback and on a cluster share.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::client::Client;
+use decree_e2e::util::threads::join;
+use decree_e2e::util::wait;
+use serde_json::{Value, json};
+
+use super::client::{Answer, TIMEOUT, ask};
+use super::services::{Call, Services, TOKENS};
+use crate::applications::{problems, programs, run, start};
+
+pub(crate) const ENGINE: &str = "assistant";
+pub(crate) const AGENT: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/streamed_conversation/agent.cjs");
+
+/// What a snapshot holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Snapshots {
+    /// The commands with their recorded calls, so that a restore replays every stream.
+    Commands,
+    /// The application's state, which a handover needs.
+    State,
+}
+
+/// Three copies of `agent.cjs`, on any backend.
+pub(crate) trait Deployment {
+    /// The base URL for clients.
+    fn url(&self) -> &str;
+    /// Waits until all copies are ready, have equal digests and report no problem. Returns their states.
+    fn states(&self) -> Result<Vec<Value>>;
+    /// Kills an agent's sidecar and application, without a chance to finish anything.
+    fn kill(&self, agent: &str) -> Result<()>;
+    /// Takes a snapshot, and waits until a copy has been rebuilt from it.
+    fn restore(&self) -> Result<()>;
+    /// Releases a new revision, and waits until it has begun to take over.
+    fn begin_handover(&self) -> Result<()>;
+    /// Waits until every copy runs the new revision.
+    fn finish_handover(&self) -> Result<()>;
+    fn export(&self, file: &Path) -> Result<()>;
+}
+
+/// An engine for `agent.cjs` on Raft. The application keeps the URLs of its services.
+pub(crate) fn engine(services: &Services, snapshots: Snapshots) -> Value {
+    let upstream = |name: &str, stream: bool| {
+        let url = format!("{}/{name}", services.url);
+        json!({"name": name, "url": url, "matchUrl": url, "timeout": "5m", "record": true, "stream": stream})
+    };
+    let rules = ["/stream/", "/whole/", "/notify/"]
+        .map(|prefix| json!({"methods": ["POST"], "pathPrefix": prefix, "key": {"segment": 2}}));
+    let mut class = json!({
+        "class": ENGINE,
+        "app": {"port": 8000, "deterministic": {"runtime": "Node"}},
+        "replicate": {"service": {"name": ENGINE}, "concurrency": 8, "rules": rules},
+    });
+    if snapshots == Snapshots::State {
+        class["snapshot"] = json!({"http": {"save": "/state", "load": "/restore"}});
+        class["rollout"] = json!({"strategy": "Handover"});
+    }
+    json!({
+        "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": ENGINE},
+        "spec": {
+            "consensusGroup": {"name": ENGINE},
+            "snapshots": {},
+            "upstreams": [upstream("model", true), upstream("tools", false)],
+            "agents": [class],
+        },
+    })
+}
+
+/// Holds two conversations through every fault, and compares the copies with the clients' responses after each.
+pub(crate) fn converse(deployment: &dyn Deployment, services: &Services, snapshots: Snapshots) -> Result<()> {
+    let mut scenario = Scenario { deployment, services, turns: BTreeMap::new() };
+    scenario.overlap().context("overlap")?;
+    scenario.break_a_streamed_answer("held-before-restore").context("the first kill")?;
+    if snapshots == Snapshots::Commands {
+        scenario.break_a_whole_answer("held-and-retried").context("the second kill")?;
+    }
+    deployment.restore()?;
+    scenario.ensure_equal().context("after the restore")?;
+    if snapshots == Snapshots::State {
+        scenario.hand_over().context("the handover")?;
+        // An export begins at the handover, and should have a broken stream too.
+        scenario.break_a_whole_answer("held-and-retried").context("the second kill")?;
+    }
+    scenario.complete_turn("ann", "last")?;
+    scenario.ensure_equal().context("at the end")?;
+    scenario.open_export().context("the export")
+}
+
+struct Scenario<'a> {
+    deployment: &'a dyn Deployment,
+    services: &'a Services,
+    /// The turns that the clients have received, by conversation.
+    turns: BTreeMap<&'static str, Vec<Value>>,
+}
+
+impl Scenario<'_> {
+    /// While the model holds one answer after its first token, another conversation completes a turn.
+    fn overlap(&mut self) -> Result<()> {
+        let held = self.begin_turn("held-beside-another")?;
+        self.complete_turn("bob", "first")?;
+        self.finish_turn(held)?;
+        self.ensure_equal()
+    }
+
+    /// The application keeps the token that it has passed on, so every copy must see the stream break after it.
+    fn break_a_streamed_answer(&mut self, question: &'static str) -> Result<()> {
+        let held = self.begin_turn(question)?;
+        self.kill_caller(question)?;
+        // The client may have been connected to the killed agent.
+        let turn = ask(self.deployment.url(), "/stream/ann", question)?;
+        ensure!(turn["isComplete"] == false && turn["tokens"] == json!([held.first_token]), "{turn}");
+        self.accept("ann", turn, &["plan", "tool", "answer"])?;
+        self.ensure_equal()
+    }
+
+    /// The application responds with 503, so the next attempt repeats the broken call, and no other.
+    fn break_a_whole_answer(&mut self, question: &'static str) -> Result<()> {
+        let url = self.deployment.url();
+        let turn = std::thread::scope(|scope| {
+            let client = scope.spawn(|| ask(url, "/whole/bob", question));
+            wait::until("the first token in an application", TIMEOUT, || {
+                Ok((Client::new(url).get_json(&format!("/answering/{question}"))? == true).then_some(()))
+            })?;
+            self.kill_caller(question)?;
+            join(client)?
+        })?;
+        ensure!(is_complete(&turn), "{turn}");
+        self.accept("bob", turn, &["plan", "tool", "answer", "answer"])?;
+        self.ensure_equal()
+    }
+
+    /// A stream that is open when the handover begins reaches its end.
+    fn hand_over(&mut self) -> Result<()> {
+        let held = self.begin_turn("held-during-handover")?;
+        self.deployment.begin_handover()?;
+        self.finish_turn(held)?;
+        self.deployment.finish_handover()?;
+        self.ensure_equal()
+    }
+
+    /// Replays an export, and starts a new engine from it. Neither calls the model or the tool.
+    fn open_export(&self) -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let file = directory.path().join("assistant.decree");
+        self.deployment.export(&file)?;
+        let calls = self.services.calls()?;
+        let variable = format!("SERVICES_URL={}", self.services.url);
+        let application = ["--start-timeout=90", "--", "env", &variable, "node", AGENT];
+
+        run(Command::new(programs()?.join("decree")).arg("replay").arg(&file).args(application))?;
+        let from = format!("--from={}", file.display());
+        let flags = [from.as_str(), "--agents=2", "--no-reorder"];
+        let session = start(directory.path(), &[&flags[..], &application].concat())?;
+        for (agent, _) in session.settled()? {
+            self.ensure_state(&agent.get("/state")?)?;
+            ensure!(problems(&agent)?.is_empty(), "{}: {:?}", agent.name, problems(&agent)?);
+        }
+        let later = self.services.calls()?;
+        ensure!(later == calls, "the calls were {calls:?}, and are now {later:?}");
+        Ok(())
+    }
+
+    /// Starts a turn of `ann`. Returns once the client has the first token, which is all that the model has sent.
+    fn begin_turn(&self, question: &'static str) -> Result<HeldTurn> {
+        let mut answer = Answer::request(self.deployment.url(), "/stream/ann", question)?;
+        let first_token = answer.next_event()?.context("find the first token")?;
+        let call = self.last_call(question)?;
+        ensure!(json!(call.sent) == json!([first_token["text"]]), "the client got {first_token} of {call:?}");
+        Ok(HeldTurn { question, answer, first_token })
+    }
+
+    fn finish_turn(&mut self, held: HeldTurn) -> Result<()> {
+        self.services.release(held.question)?;
+        let mut tokens = [vec![held.first_token], held.answer.finish()?].concat();
+        let turn = tokens.pop().context("find the turn")?;
+        ensure!(is_complete(&turn) && turn["tokens"] == json!(tokens), "{turn} after {tokens:?}");
+        self.accept("ann", turn, &["plan", "tool", "answer"])
+    }
+
+    fn complete_turn(&mut self, conversation: &'static str, question: &str) -> Result<()> {
+        let turn = ask(self.deployment.url(), &format!("/stream/{conversation}"), question)?;
+        ensure!(is_complete(&turn), "{turn}");
+        self.accept(conversation, turn, &["plan", "tool", "answer"])
+    }
+
+    fn kill_caller(&self, question: &str) -> Result<()> {
+        self.deployment.kill(&self.last_call(question)?.caller.context("find the caller")?)
+    }
+
+    fn last_call(&self, question: &str) -> Result<Call> {
+        self.services.calls_for(question)?.pop().with_context(|| format!("find a call for {question}"))
+    }
+
+    /// Checks that the turn caused exactly the calls in `steps` and has their results, and adds it to its conversation.
+    fn accept(&mut self, conversation: &'static str, turn: Value, steps: &[&str]) -> Result<()> {
+        let calls = self.services.calls_for(turn["question"].as_str().context("find the question")?)?;
+        ensure!(calls.iter().map(|call| &call.step).eq(steps), "expected {steps:?}: {calls:?}");
+        let texts: Vec<&Value> =
+            turn["tokens"].as_array().into_iter().flatten().map(|token| &token["text"]).collect();
+        ensure!(turn["receipt"] == calls[1].sent[0], "{turn} lacks the receipt in {calls:?}");
+        ensure!(json!(texts) == json!(calls[calls.len() - 1].sent), "{turn} lacks the answer in {calls:?}");
+        self.turns.entry(conversation).or_default().push(turn);
+        Ok(())
+    }
+
+    /// Checks that every copy has exactly the clients' turns, and that the tool was called once for each.
+    fn ensure_equal(&self) -> Result<()> {
+        for state in self.deployment.states()? {
+            self.ensure_state(&state)?;
+        }
+        let calls = self.services.calls()?;
+        let refunds = calls.iter().filter(|call| call.step == "tool").count();
+        let turns: usize = self.turns.values().map(Vec::len).sum();
+        ensure!(refunds == turns, "{refunds} refunds for {turns} turns: {calls:?}");
+        Ok(())
+    }
+
+    fn ensure_state(&self, state: &Value) -> Result<()> {
+        let expected = json!(self.turns);
+        ensure!(*state == expected, "a copy has {state}, but the clients got {expected}");
+        Ok(())
+    }
+}
+
+/// A turn whose answer the model holds.
+struct HeldTurn {
+    question: &'static str,
+    answer: Answer,
+    first_token: Value,
+}
+
+fn is_complete(turn: &Value) -> bool {
+    turn["isComplete"] == true && turn["tokens"].as_array().map(Vec::len) == Some(TOKENS)
+}

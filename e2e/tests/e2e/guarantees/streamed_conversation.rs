@@ -1,0 +1,196 @@
+//! An unmodified assistant streams its model's answers and calls its tool once, through faults on Kafka. A call that
+//! bypasses the sidecar is reported.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::client::{Client, Request};
+use decree_e2e::cluster::images::{self, Image};
+use decree_e2e::fixtures::agents::{Agent, message_of};
+use decree_e2e::fixtures::cli::Cli;
+use decree_e2e::fixtures::guides::Backend;
+use decree_e2e::fixtures::{manifests, s3};
+use decree_e2e::parts::Parts;
+use decree_e2e::{Namespace, TestCluster};
+use decree_wire::pod::CONTAINER;
+use serde_json::{Value, json};
+
+use crate::applications::streamed_conversation::client::TIMEOUT;
+use crate::applications::streamed_conversation::scenario::{self, AGENT, Deployment, ENGINE, Snapshots};
+use crate::applications::streamed_conversation::services::{self, Services};
+
+const PODS: usize = 3;
+const SERVICES: &str = "services:8000";
+/// So rare that only the test takes snapshots.
+const SNAPSHOT_EVERY: u64 = 100_000;
+
+#[test]
+#[ignore = "needs a cluster and Node: cargo verify"]
+fn the_pods_stay_equal_through_kills_a_restore_of_commands_and_an_export_on_kafka() -> Result<()> {
+    converse(Snapshots::Commands)
+}
+
+#[test]
+#[ignore = "needs a cluster and Node: cargo verify"]
+fn the_pods_stay_equal_through_kills_a_restore_a_handover_and_an_export_on_kafka() -> Result<()> {
+    converse(Snapshots::State)
+}
+
+#[test]
+#[ignore = "needs a cluster and Node: cargo verify"]
+fn a_direct_call_is_reported_until_its_address_is_accepted() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("direct-call", |namespace| {
+        let (services, pod_address) = start_services(namespace)?;
+        let engine = scenario::engine(&services, Snapshots::Commands);
+        namespace.apply_on(engine, Backend::Raft)?;
+        let service = Client::new(start_agents(namespace, &services)?);
+        let notify = |id: &str, address: &str| {
+            let body = format!("http://{address}/private-path?private-query");
+            service.send_acknowledged(&Request { body, ..Request::post_token("/notify/ann", id) }, TIMEOUT)
+        };
+
+        notify("first", SERVICES)?;
+        let condition = namespace.wait_engine_reason(ENGINE, "DirectCall", TIMEOUT)?;
+        let message = message_of(&condition);
+        ensure!(
+            [SERVICES, "POST /notify", "allowDirect"].iter().all(|text| message.contains(text)),
+            "{message}"
+        );
+        ensure!(!message.contains("private"), "{message}");
+
+        let path = "/spec/agents/0/app/deterministic/allowDirect";
+        let patch = json!([{"op": "add", "path": path, "value": [SERVICES]}]).to_string();
+        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch])?;
+        namespace.wait("DirectCall to clear", TIMEOUT, || {
+            let conditions = namespace.get_json("decisionengine", ENGINE)?["status"]["conditions"].take();
+            let all = conditions.as_array().context("find the conditions")?;
+            ensure!(all.iter().all(|condition| condition["reason"] != "DirectCall"), "{conditions}");
+            Ok(Some(()))
+        })?;
+
+        // Only the accepted address is exempt.
+        notify("accepted", SERVICES)?;
+        notify("other", &pod_address)?;
+        let message = namespace.wait("a report of the other address", TIMEOUT, || {
+            let condition = namespace.wait_engine_reason(ENGINE, "DirectCall", TIMEOUT)?;
+            Ok(message_of(&condition).contains(&pod_address).then(|| message_of(&condition).to_owned()))
+        })?;
+        ensure!(!message.contains(SERVICES), "{message}");
+        Ok(())
+    })
+}
+
+fn converse(snapshots: Snapshots) -> Result<()> {
+    TestCluster::of_test()?.in_namespace("conversation", |namespace| {
+        namespace.start_s3()?;
+        let (services, _) = start_services(namespace)?;
+        let mut engine = scenario::engine(&services, snapshots);
+        engine["spec"]["snapshots"] = s3::snapshots(SNAPSHOT_EVERY);
+        namespace.apply_on(engine, Backend::Kafka)?;
+        let url = start_agents(namespace, &services)?;
+        scenario::converse(&Pods { namespace, cli: Cli::new(namespace)?, url }, &services, snapshots)
+    })
+}
+
+/// Also returns the `HOST:PORT` of their pod.
+fn start_services(namespace: &Namespace) -> Result<(Services, String)> {
+    let image = Image::of_binary(&namespace.cluster().image("node"), &Parts::node()?)?;
+    images::load(namespace.cluster(), &image)?;
+    let arguments = ["-e", services::SOURCE, "0.0.0.0", "8000"];
+    let address = format!("{}:8000", namespace.start_server("services", image.name(), &arguments, 8000)?);
+    let client = Client::new(format!("http://{address}"));
+    Ok((Services::running(&format!("http://{SERVICES}"), client), address))
+}
+
+/// Returns the URL of their Service.
+fn start_agents(namespace: &Namespace, services: &Services) -> Result<String> {
+    let container = json!({
+        "name": "agent",
+        "image": namespace.cluster().image("node"),
+        "args": ["-e", std::fs::read_to_string(AGENT)?],
+        "env": [{"name": "PORT", "value": "8000"}, {"name": "SERVICES_URL", "value": services.url}],
+    });
+    let mut deployment = manifests::deployment(ENGINE, PODS, container);
+    // As a container's first process, Node ignores SIGTERM.
+    deployment["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(15);
+    namespace.apply(&deployment.to_string())?;
+    namespace.wait_agents(ENGINE, PODS, TIMEOUT)?;
+    let url = format!("http://{}", namespace.service_address(ENGINE)?);
+    namespace.wait("the Service", TIMEOUT, || Client::new(&url).get_json("/state").map(Some))?;
+    Ok(url)
+}
+
+struct Pods<'a> {
+    namespace: &'a Namespace,
+    cli: Cli<'a>,
+    url: String,
+}
+
+impl Pods<'_> {
+    fn agents(&self) -> Result<Vec<Agent>> {
+        self.namespace.wait_agents(ENGINE, PODS, TIMEOUT)
+    }
+}
+
+impl Deployment for Pods<'_> {
+    fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn states(&self) -> Result<Vec<Value>> {
+        let agents = self.agents()?;
+        let states = agents.iter().map(|agent| agent.read_after_barrier("/state")).collect::<Result<_>>()?;
+        self.namespace.wait_equal_digests(&agents, TIMEOUT)?;
+        self.namespace.wait("no problem", TIMEOUT, || {
+            for agent in &agents {
+                let problems = agent.status()?["troubles"].take();
+                ensure!(problems.as_array().is_none_or(Vec::is_empty), "{}: {problems}", agent.pod);
+            }
+            Ok(Some(()))
+        })?;
+        Ok(states)
+    }
+
+    fn kill(&self, pod: &str) -> Result<()> {
+        // Deletion alone would let the sidecar finish its streams.
+        self.namespace.kill_container(pod, CONTAINER, "KILL")?;
+        self.namespace.kill_pod(pod)
+    }
+
+    fn restore(&self) -> Result<()> {
+        let before = self.agents()?;
+        let position = before[0].replica()?["position"].as_u64();
+        self.cli.script(&format!("decree snapshot {ENGINE} -n shop"))?;
+        self.namespace.delete_pod(&before[0].pod)?;
+        let is_new = |agent: &Agent| before.iter().all(|old| old.pod != agent.pod);
+        let new = self.agents()?.into_iter().find(is_new).context("find the new pod")?;
+        let snapshots = new.status()?["snapshots"].take();
+        ensure!(snapshots["restored"].as_u64() >= position, "{snapshots} precedes {position:?}");
+        Ok(())
+    }
+
+    fn begin_handover(&self) -> Result<()> {
+        let agents = self.agents()?;
+        self.namespace.restart(&format!("deployment/{ENGINE}"))?;
+        self.namespace.wait("the step Stopping", TIMEOUT, || {
+            Ok((agents[0].status()?["rollout"]["step"] == "Stopping").then_some(()))
+        })
+    }
+
+    fn finish_handover(&self) -> Result<()> {
+        self.namespace.wait_rollout(&format!("deployment/{ENGINE}"))?;
+        for agent in self.agents()? {
+            let rollout = agent.status()?["rollout"].take();
+            ensure!(
+                rollout["role"] == "Active" && rollout["active"]["number"] == 1,
+                "{}: {rollout}",
+                agent.pod
+            );
+        }
+        Ok(())
+    }
+
+    fn export(&self, file: &Path) -> Result<()> {
+        self.cli.script(&format!("decree export {ENGINE} -n shop -o '{}'", file.display())).map(drop)
+    }
+}
