@@ -27,9 +27,10 @@ impl Release {
     pub const V0_3: Self = Self { commit: "0106faee", level: 15, has_cli: true };
     pub const V0_4: Self = Self { commit: "68199348", level: 19, has_cli: true };
     pub const V0_5: Self = Self { commit: "3dc00f3a", level: 20, has_cli: true };
+    pub const V0_6: Self = Self { commit: "9baffeab", level: 21, has_cli: true };
 
-    const ALL: [Self; 6] =
-        [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
+    const ALL: [Self; 7] =
+        [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6];
 
     pub fn of_commit(commit: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|release| release.commit == commit);

@@ -1,6 +1,7 @@
 //! Opens the exports and `decree dev` directories that earlier releases write.
 
 mod endpoint;
+mod generators;
 mod project;
 mod release_0_2;
 mod release_0_3;
