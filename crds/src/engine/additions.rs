@@ -18,6 +18,9 @@ pub struct SpecAdditions {
     /// What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload: Option<Overload>,
+    /// The upstreams, in any order. One without additions may be missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upstreams: Vec<UpstreamAdditions>,
 }
 
 impl SpecAdditions {
@@ -35,6 +38,49 @@ impl SpecAdditions {
         }
         &mut self.agents[index]
     }
+
+    /// The additions of an upstream, which are empty if it has none.
+    #[must_use]
+    pub fn upstream(&self, name: &str) -> UpstreamAdditions {
+        self.upstreams.iter().find(|upstream| upstream.name == name).cloned().unwrap_or_default()
+    }
+
+    /// The additions of an upstream, which are created if it has none.
+    pub fn upstream_mut(&mut self, name: &str) -> &mut UpstreamAdditions {
+        let count = self.upstreams.len();
+        let index = self.upstreams.iter().position(|upstream| upstream.name == name).unwrap_or(count);
+        if index == count {
+            self.upstreams.push(UpstreamAdditions { name: name.into(), ..UpstreamAdditions::default() });
+        }
+        &mut self.upstreams[index]
+    }
+}
+
+/// Additions to `spec.upstreams[]`.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+#[x_kube(validation = Rule::new("!has(self.matchUrl) || (has(self.record) && self.record)")
+    .message("upstreams[].matchUrl requires record: true"))]
+#[x_kube(validation = Rule::new("!has(self.stream) || !self.stream || (has(self.record) && self.record)")
+    .message("upstreams[].stream requires record: true"))]
+pub struct UpstreamAdditions {
+    /// Name of the upstream.
+    pub name: String,
+    /// A URL prefix, such as `https://api.openai.com/v1`, with the scheme, host and port of `url`. The hook sends a
+    /// command's calls under it to this upstream, so the application keeps its URLs. The rest of the path is appended to
+    /// `url`. Needs `record`, and `app.deterministic` with generator 7. The prefix is recorded in the log, so it must not
+    /// hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#keep-the-applications-urls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
+        .message("upstreams[].matchUrl must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query"))]
+    pub match_url: Option<String>,
+    /// Records server-sent events and JSON lines as they arrive, so that the application can pass them on before the
+    /// response ends. Needs `record`. Changes are recorded in the log and apply from that position. Default: false. See
+    /// docs/how-to/streams.md.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stream: bool,
 }
 
 /// Settings for overload.

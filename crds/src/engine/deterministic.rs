@@ -27,6 +27,15 @@ pub struct Deterministic {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub detached: Vec<ReceiveRule>,
+    /// Up to 32 addresses, as `HOST:PORT`, that commands may call directly without the warning `DirectCall`. Every replica
+    /// and every replay makes such a call, so list only those that change nothing, such as a credential endpoint. See
+    /// docs/how-to/direct-calls.md.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 32),
+        inner(length(max = 261), pattern(r"^([-_.a-zA-Z0-9]+|\[[:.a-fA-F0-9]+\]):[0-9]{1,5}$"))
+    )]
+    pub allow_direct: Vec<String>,
     /// The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
     /// in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,6 +61,7 @@ impl Deterministic {
             runtime,
             generator: None,
             detached: Vec::new(),
+            allow_direct: Vec::new(),
             python_path: None,
             node_options: None,
             java_tool_options: None,

@@ -63,9 +63,78 @@
 //! the sidecar's file `addresses`, and the application's [`ADDRESSES_VARIABLE`]. All loopback names count as one host.
 //!
 //! To warn the user, the hook writes one line to `status/warning-KIND`. The sidecar reports it for an hour.
+//!
+//! # Routed calls
+//!
+//! From [`GENERATOR_7`], a hook sends a command's call through the sidecar if its URL is under a
+//! [prefix](route::Prefix). Reads, loads and start-up are left alone. A delivery with such routes has the header
+//! `decree-hook-routes: ADDRESS NAME=PREFIX NAME=PREFIX ...`, separated by single spaces. `ADDRESS` is the `HOST:PORT` of
+//! the sidecar's local API, which serves plain HTTP. The hook removes that header from every request, and trusts it only
+//! beside the authentic `decree-hook` of a command.
+//!
+//! A URL matches if its scheme, host (in any case) and port are the prefix's, and its raw path equals the prefix's path or
+//! continues it with `/`. The longest prefix wins. `CONNECT` and requests with `Upgrade` are not routed.
+//!
+//! The hook sends `METHOD /v1/upstreams/NAME`, followed by the raw rest of the path and the raw query, to `ADDRESS`. It
+//! never uses a proxy for a call to the sidecar, whether it is routed or not. The request has the application's body and
+//! headers, without `Proxy-Authorization`, and with these:
+//!
+//! | Header | Value |
+//! | --- | --- |
+//! | `Host` | `ADDRESS` |
+//! | `decree-command` | The command's position |
+//! | `decree-origin` | `SCHEME://HOST[:PORT]` of the application's URL, in lower case and without a default port |
+//!
+//! The application's response keeps the URL that it asked for, so that cookies and relative links work. The call is
+//! ordered like any call to an upstream. The sidecar refuses it unless `decree-origin` is the origin of the upstream's
+//! `url`, or `decree dev` or `decree replay` has replaced that URL. It does not rewrite the response's `Location`.
+//!
+//! # Streamed calls
+//!
+//! From [`GENERATOR_7`], a hook adds `decree-accept-stream: 1` to a command's call if it makes that client's reads
+//! repeatable. The sidecar passes a stream on as it is committed if the call has that header, or if the class has no hook.
+//! Otherwise the application gets the whole response with a `Content-Length`, or a 502 if the stream broke.
+//!
+//! Only a response of an upstream with `stream` is a stream, and only without a `Content-Encoding`. The sidecar sends it
+//! chunked, with one unit in each chunk. A replay looks the same, and is only faster.
+//!
+//! | `Content-Type` | `decree-stream` | A unit ends after |
+//! | --- | --- | --- |
+//! | `text/event-stream` | `events` | A blank line: LF LF, or LF CR LF |
+//! | `application/x-ndjson`, `application/jsonl` and the like | `lines` | LF |
+//!
+//! Bytes that are left at the end are one last unit. If the stream broke, the sidecar sends every committed byte, and then
+//! closes the connection without the last chunk. The hook gives the application every unit before the error.
+//!
+//! When a response has `decree-stream`, the hook makes each read return exactly one unit. Where it orders results, each
+//! read takes its own ticket, including the one that sees the end or the error.
+//!
+//! # Direct calls
+//!
+//! With every generator, the hook reports a command's HTTP request or TCP connection that is not for the sidecar, its own
+//! class or telemetry. It writes the file `status/direct-HOST_PORT` with mode 0644. In that name, `HOST` has at most 100
+//! characters, and `_` replaces each one outside `a-z`, `0-9`, `.` and `-`. The file has the line
+//! `SCHEME HOST PORT METHOD PATH`:
+//!
+//! - `SCHEME` is `http` or `https`, or `tcp` for a connection that no covered HTTP client made.
+//! - `HOST` is the name that the application gave, and neither a proxy's name nor a resolved address.
+//! - `METHOD` and `PATH` are the command's, without its query.
+//!
+//! A pooled HTTP connection counts at each request, and a Unix socket never does. The hook rewrites a file at most once a
+//! minute, and tracks at most 32 addresses. Reporting never fails or changes a command, and uses neither its entropy nor
+//! its clock. The sidecar leaves out its own addresses and the accepted ones, and reports the rest for an hour.
+//!
+//! # Written files
+//!
+//! If [`REPORT_WRITES_VARIABLE`] is set, the hook appends the line `METHOD PATH ABSOLUTE_FILE` to `status/written` for each
+//! file that a command opens for writing or renames to. `METHOD` and `PATH` are the command's. A process lists each file
+//! once, and at most 256. It skips names with a newline, `/dev`, `/proc`, the hook's own files, bytecode caches, and what
+//! logging libraries write.
 
 use std::fmt;
 use std::str::FromStr;
+
+pub mod route;
 
 /// The first version of the rules by which hooks turn log time and entropy into values.
 pub const GENERATOR: u32 = 1;
@@ -84,7 +153,7 @@ pub const GENERATOR_5_LEVEL: u32 = 20;
 pub const GENERATOR_6: u32 = 6;
 /// The protocol level that adds [`GENERATOR_6`].
 pub const GENERATOR_6_LEVEL: u32 = 21;
-/// A job in a Python child process draws its random numbers from its command's entropy.
+/// A job in a Python child process draws its random numbers from its command's entropy. Calls can be routed and streamed.
 pub const GENERATOR_7: u32 = 7;
 /// The protocol level that adds [`GENERATOR_7`].
 pub const GENERATOR_7_LEVEL: u32 = 22;
@@ -94,6 +163,16 @@ pub const DEFAULT_GENERATOR: u32 = GENERATOR_7;
 pub const DIRECTORY: &str = "hook";
 /// The application's environment variable with the addresses that lead to its own class, such as its Service's.
 pub const ADDRESSES_VARIABLE: &str = "DECREE_CLASS_ADDRESSES";
+/// The application's environment variable that makes the hook list the files that commands write. Only `decree dev` sets it.
+pub const REPORT_WRITES_VARIABLE: &str = "DECREE_REPORT_WRITES";
+/// The header of a delivery with the local API's address and the command's routes.
+pub const ROUTES_HEADER: &str = "decree-hook-routes";
+/// The header of a routed call with the origin that the application named.
+pub const ORIGIN_HEADER: &str = "decree-origin";
+/// The header of a call whose response the application may read as a stream.
+pub const ACCEPT_STREAM_HEADER: &str = "decree-accept-stream";
+/// The header of a streamed response with its unit: `events` or `lines`.
+pub const STREAM_HEADER: &str = "decree-stream";
 /// The file name of the Java hook, which is installed in the subdirectory `java`.
 pub const JAVA_JAR: &str = "decree-hook.jar";
 /// The path of the request that checks whether the hook handles the application's requests.
@@ -119,6 +198,10 @@ pub enum Capability {
     HandlerCalls,
     /// Each job in a child process has a seed from its command.
     ChildSeeds,
+    /// The hook sends a command's calls through the sidecar by their URL.
+    Routes,
+    /// Reads of a streamed response are repeatable.
+    StreamedCalls,
 }
 
 impl Capability {
@@ -131,7 +214,7 @@ impl Capability {
             Self::StableValues | Self::SidecarClock => GENERATOR_4,
             Self::SignatureNonces | Self::Handlers => GENERATOR_5,
             Self::HandlerCalls => GENERATOR_6,
-            Self::ChildSeeds => GENERATOR_7,
+            Self::ChildSeeds | Self::Routes | Self::StreamedCalls => GENERATOR_7,
         }
     }
 

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::entropy::EntropyKey;
+use crate::hook::route::Routes;
 use crate::key::Concurrency;
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
@@ -94,6 +95,10 @@ pub const BLOCKS_LEVEL: u32 = 21;
 pub const PACING_LEVEL: u32 = 21;
 /// The protocol level from which the hash of a volume leaves out Chroma, LanceDB and the indexes of FTS5.
 pub const INDEXES_LEVEL: u32 = 21;
+/// The protocol level that adds [`ClassExtensions::routed`].
+pub const ROUTES_LEVEL: u32 = 22;
+/// The protocol level that adds [`ClassExtensions::streamed`].
+pub const STREAMED_CALLS_LEVEL: u32 = 22;
 
 /// The value of a `settings` control entry.
 ///
@@ -382,6 +387,13 @@ pub struct ClassExtensions {
     /// The upstreams whose responses to a command's calls are recorded in the log. Needs [`RECORDING_LEVEL`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recorded: Vec<String>,
+    /// The recorded upstreams to which the hook sends a command's calls by their URL. Needs [`ROUTES_LEVEL`], and applies
+    /// to commands whose generator has [`Routes`](crate::hook::Capability::Routes).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub routed: Routes,
+    /// The recorded upstreams whose streamed responses are recorded in pieces. Needs [`STREAMED_CALLS_LEVEL`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub streamed: Vec<String>,
     /// See [`EngineSettings`]. Needs [`SCHEDULES_LEVEL`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub schedules: BTreeMap<String, Schedule>,
@@ -486,6 +498,12 @@ impl ClassSettings {
             && level < crate::hook::GENERATOR_5_LEVEL
         {
             hook.detached.clear();
+        }
+        if level < ROUTES_LEVEL {
+            self.extensions.routed.clear();
+        }
+        if level < STREAMED_CALLS_LEVEL {
+            self.extensions.streamed.clear();
         }
         if level < BLOCKS_LEVEL {
             self.extensions.snapshot_exclude.clear();

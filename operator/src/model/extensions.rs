@@ -50,6 +50,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
             extensions.file_checks_under_load.insert(agent.class.clone(), check.under_load);
         }
     }
+    extensions.allow_direct = object.spec.agents.iter().filter_map(allowed_addresses).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
     extensions.state_sharing = sharing.map(|agent| state_sharing(agent, None)).collect();
@@ -79,6 +80,12 @@ fn proxy(object: &DecisionEngine, agent: &Agent) -> ProxyExtensions {
     proxy.read_your_writes =
         agent.replicate.is_some() && spellings::read_your_writes(object, agent).value() == Some(true);
     proxy
+}
+
+/// The class's name and its `allowDirect`, unless that is empty.
+fn allowed_addresses(agent: &Agent) -> Option<(String, Vec<String>)> {
+    let addresses = &agent.app.deterministic.as_ref()?.allow_direct;
+    (!addresses.is_empty()).then(|| (agent.class.clone(), addresses.clone()))
 }
 
 /// The class's name and its configuration without a wanted revision, if it uses handovers.

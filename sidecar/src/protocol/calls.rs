@@ -1,5 +1,6 @@
 //! What the log holds about recorded calls.
 
+use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 
 use super::note::CallId;
@@ -17,6 +18,10 @@ use span::CallSpan;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Recording<'a> {
     pub(crate) upstreams: &'a [String],
+    /// Those of them that the hook reaches by their URL, if any.
+    pub(crate) routed: Option<&'a Routes>,
+    /// Those of them whose streamed responses are recorded in pieces.
+    pub(crate) streamed: &'a [String],
     /// Whether calls follow redirects and ignore multipart boundaries.
     pub(crate) normalizes: bool,
     /// The class has `concurrency`, so a call must name its command.

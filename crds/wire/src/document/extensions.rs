@@ -64,6 +64,9 @@ pub struct Extensions {
     /// The proxy and signature settings, by upstream name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub upstream_egress: BTreeMap<String, Egress>,
+    /// By class name, the `HOST:PORT` addresses whose direct calls are not reported.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub allow_direct: BTreeMap<String, Vec<String>>,
     /// The endpoints of subscriptions, by subscription name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub webhooks: BTreeMap<String, Webhook>,

@@ -210,6 +210,8 @@ impl Decided {
     pub(crate) fn recording(&self) -> Recording<'_> {
         Recording {
             upstreams: &self.settings.class.extensions.recorded,
+            routed: Some(&self.settings.class.extensions.routed),
+            streamed: &self.settings.class.extensions.streamed,
             normalizes: self.settings.log.level() >= NORMALIZED_CALLS_LEVEL,
             requires_mark: self.settings.class.extensions.concurrency.is_some(),
             has_key: self.key.is_some(),
