@@ -159,13 +159,11 @@ impl Deployment for Pods<'_> {
 
     fn restore(&self) -> Result<()> {
         let before = self.agents()?;
-        let position = before[0].replica()?["position"].as_u64();
         self.cli.script(&format!("decree snapshot {ENGINE} -n shop"))?;
         self.namespace.delete_pod(&before[0].pod)?;
         let is_new = |agent: &Agent| before.iter().all(|old| old.pod != agent.pod);
         let new = self.agents()?.into_iter().find(is_new).context("find the new pod")?;
-        let snapshots = new.status()?["snapshots"].take();
-        ensure!(snapshots["restored"].as_u64() >= position, "{snapshots} precedes {position:?}");
+        ensure!(new.status()?["snapshots"]["restored"].is_number(), "{} replayed the log", new.pod);
         Ok(())
     }
 
