@@ -1,37 +1,51 @@
-"""Keeps one conversation with a model. For POST /stream, it asks for a streamed answer."""
+"""Keeps one conversation with a model. For POST /stream, it passes each token on as it arrives."""
 
 import json
 import os
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from openai import OpenAI, OpenAIError
-from openai.types.chat import ChatCompletionMessageParam
+from openai import OpenAI, OpenAIError, Stream
+from openai.types.chat import ChatCompletionChunk, ChatCompletionMessageParam
 
-client = OpenAI(api_key="unused")
+client = OpenAI(api_key=os.environ.get("OPENAI_API_KEY", "unused"))
 messages: list[ChatCompletionMessageParam] = []
 
 
-def ask(question: str, stream: bool) -> str:
-    prompt: list[ChatCompletionMessageParam] = [*messages, {"role": "user", "content": question}]
-    if stream:
-        chunks = client.chat.completions.create(model="small", messages=prompt, stream=True)
-        answer = "".join(choice.delta.content or "" for chunk in chunks for choice in chunk.choices)
-    else:
-        answer = client.chat.completions.create(model="small", messages=prompt).choices[0].message.content or ""
-    messages[:] = [*prompt, {"role": "assistant", "content": answer}]
-    return answer
-
-
 class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
     def do_POST(self) -> None:
         question = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
+        prompt: list[ChatCompletionMessageParam] = [*messages, {"role": "user", "content": question}]
         try:
-            self.reply(200, ask(question, stream=self.path == "/stream"))
+            result = client.chat.completions.create(model="small", messages=prompt, stream=self.path == "/stream")
         except OpenAIError as error:
             self.reply(502, str(error))
+            return
+        if isinstance(result, Stream):
+            answer = self.relay(result)
+        else:
+            answer = result.choices[0].message.content or ""
+            self.reply(200, answer)
+        messages[:] = [*prompt, {"role": "assistant", "content": answer}]
 
     def do_GET(self) -> None:
         self.reply(200, [model.id for model in client.models.list()] if self.path == "/models" else messages)
+
+    def relay(self, chunks: Stream[ChatCompletionChunk]) -> str:
+        """Sends each token as an event, and returns the whole answer. A broken stream aborts the response."""
+        self.send_response(200)
+        self.send_header("Content-Type", "text/event-stream")
+        self.send_header("Transfer-Encoding", "chunked")
+        self.end_headers()
+        answer = ""
+        for chunk in chunks:
+            if chunk.choices and (delta := chunk.choices[0].delta.content):
+                answer += delta
+                event = f"data: {json.dumps({'delta': delta})}\n\n".encode()
+                self.wfile.write(b"%x\r\n%s\r\n" % (len(event), event))
+        self.wfile.write(b"0\r\n\r\n")
+        return answer
 
     def reply(self, status: int, value: object) -> None:
         body = json.dumps(value).encode()

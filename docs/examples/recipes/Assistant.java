@@ -2,6 +2,7 @@ package recipes;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import dev.langchain4j.agent.tool.Tool;
 import dev.langchain4j.data.message.ChatMessageDeserializer;
@@ -9,14 +10,21 @@ import dev.langchain4j.data.message.ChatMessageSerializer;
 import dev.langchain4j.memory.ChatMemory;
 import dev.langchain4j.memory.chat.MessageWindowChatMemory;
 import dev.langchain4j.model.openai.OpenAiChatModel;
+import dev.langchain4j.model.openai.OpenAiStreamingChatModel;
 import dev.langchain4j.service.AiServices;
 import dev.langchain4j.service.MemoryId;
 import dev.langchain4j.service.SystemMessage;
+import dev.langchain4j.service.TokenStream;
 import dev.langchain4j.service.UserMessage;
 import java.io.IOException;
+import java.io.OutputStream;
+import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.Executors;
 
@@ -25,6 +33,9 @@ public class Assistant {
     interface Agent {
         @SystemMessage("Be brief.")
         String chat(@MemoryId String name, @UserMessage String message);
+
+        @SystemMessage("Be brief.")
+        TokenStream stream(@MemoryId String name, @UserMessage String message);
     }
 
     static class Tools {
@@ -35,6 +46,8 @@ public class Assistant {
     }
 
     static final ObjectMapper JSON = new ObjectMapper();
+    // Longer than the upstream's timeout, because a replay would not time out.
+    static final Duration TIMEOUT = Duration.ofMinutes(11);
 
     final Map<String, ChatMemory> conversations = new ConcurrentSkipListMap<>();
     final Agent agent = AiServices.builder(Agent.class)
@@ -42,6 +55,13 @@ public class Assistant {
                     .baseUrl(System.getenv("OPENAI_BASE_URL"))
                     .apiKey(System.getenv("OPENAI_API_KEY"))
                     .modelName("gpt-4o")
+                    .timeout(TIMEOUT)
+                    .build())
+            .streamingChatModel(OpenAiStreamingChatModel.builder()
+                    .baseUrl(System.getenv("OPENAI_BASE_URL"))
+                    .apiKey(System.getenv("OPENAI_API_KEY"))
+                    .modelName("gpt-4o")
+                    .timeout(TIMEOUT)
                     .build())
             .chatMemoryProvider(name -> memory((String) name))
             .tools(new Tools())
@@ -70,16 +90,43 @@ public class Assistant {
         return state;
     }
 
+    void stream(String name, String message, HttpExchange exchange) throws IOException {
+        exchange.getResponseHeaders().set("Content-Type", "text/event-stream");
+        exchange.sendResponseHeaders(200, 0);
+        var done = new CompletableFuture<>();
+        agent.stream(name, message)
+                .onPartialResponse(delta -> send(exchange.getResponseBody(), delta))
+                .onCompleteResponse(done::complete)
+                .onError(done::completeExceptionally)
+                .start();
+        done.join();
+    }
+
+    static void send(OutputStream events, String delta) {
+        try {
+            var event = "data: " + JSON.writeValueAsString(Map.of("delta", delta)) + "\n\n";
+            events.write(event.getBytes(StandardCharsets.UTF_8));
+            events.flush();
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
     public static void main(String[] arguments) throws IOException {
         var assistant = new Assistant();
         int port = Integer.parseInt(System.getenv().getOrDefault("PORT", "8000"));
         var server = HttpServer.create(new InetSocketAddress("127.0.0.1", port), 256);
         server.createContext("/", exchange -> {
             var route = exchange.getRequestMethod() + " " + exchange.getRequestURI().getPath();
-            byte[] response = JSON.writeValueAsBytes(assistant.respond(route, JSON.readTree(exchange.getRequestBody())));
-            exchange.getResponseHeaders().set("Content-Type", "application/json");
-            exchange.sendResponseHeaders(200, response.length);
-            exchange.getResponseBody().write(response);
+            var body = JSON.readTree(exchange.getRequestBody());
+            if (route.matches("POST /chat/[^/]+/stream")) {
+                assistant.stream(route.split("/")[2], body.path("message").asText(), exchange);
+            } else {
+                byte[] response = JSON.writeValueAsBytes(assistant.respond(route, body));
+                exchange.getResponseHeaders().set("Content-Type", "application/json");
+                exchange.sendResponseHeaders(200, response.length);
+                exchange.getResponseBody().write(response);
+            }
             exchange.close();
         });
         server.setExecutor(Executors.newCachedThreadPool());

@@ -6,10 +6,11 @@ spec:
   snapshots: {}
   upstreams:
   - name: llm
-    url: https://llm.example/v1
+    url: https://localhost:8443/v1
+    matchUrl: https://localhost:8443/v1
     timeout: 60s
     record: true
-    headers: {secret: {name: llm-key}}
+    stream: true
   agents:
   - class: assistant
     app:

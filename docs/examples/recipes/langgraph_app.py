@@ -1,13 +1,16 @@
 """A LangGraph agent with one thread for each conversation."""
 
+import json
 import os
 import uuid
+from collections.abc import AsyncIterator
 from typing import Annotated, Any
 
 import uvicorn
 from fastapi import Body, FastAPI
+from fastapi.responses import StreamingResponse
 from langchain.agents import create_agent
-from langchain_core.messages import HumanMessage, messages_from_dict, messages_to_dict
+from langchain_core.messages import AIMessage, HumanMessage, messages_from_dict, messages_to_dict
 from langchain_core.runnables import RunnableConfig
 from langchain_openai import ChatOpenAI
 from langgraph.checkpoint.memory import InMemorySaver
@@ -19,7 +22,8 @@ def book(city: str) -> str:
 
 
 saver = InMemorySaver()
-agent = create_agent(ChatOpenAI(model="gpt-4o"), [book], checkpointer=saver, system_prompt="Be brief.")
+model = ChatOpenAI(model="gpt-4o", stream_chunk_timeout=None)
+agent = create_agent(model, [book], checkpointer=saver, system_prompt="Be brief.")
 app = FastAPI()
 
 
@@ -31,6 +35,17 @@ def thread(name: str) -> RunnableConfig:
 async def chat(name: str, message: Annotated[str, Body(embed=True)]) -> dict[str, str]:
     result = await agent.ainvoke({"messages": [HumanMessage(message)]}, thread(name))
     return {"answer": result["messages"][-1].content}
+
+
+@app.post("/chat/{name}/stream")
+async def stream(name: str, message: Annotated[str, Body(embed=True)]) -> StreamingResponse:
+    async def events() -> AsyncIterator[str]:
+        question: Any = {"messages": [HumanMessage(message)]}
+        async for chunk, _ in agent.astream(question, thread(name), stream_mode="messages"):
+            if isinstance(chunk, AIMessage) and chunk.text:
+                yield f"data: {json.dumps({'delta': chunk.text})}\n\n"
+
+    return StreamingResponse(events(), media_type="text/event-stream")
 
 
 @app.get("/state")

@@ -1,5 +1,6 @@
 """A LangGraph agent whose checkpoints are in the SQLite file that its argument names."""
 
+import json
 import os
 import sys
 import uuid
@@ -9,8 +10,9 @@ from typing import Annotated, Any
 
 import uvicorn
 from fastapi import Body, FastAPI
+from fastapi.responses import StreamingResponse
 from langchain.agents import create_agent
-from langchain_core.messages import HumanMessage, messages_to_dict
+from langchain_core.messages import AIMessage, HumanMessage, messages_to_dict
 from langchain_openai import ChatOpenAI
 from langgraph.checkpoint.sqlite.aio import AsyncSqliteSaver
 
@@ -27,7 +29,8 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with AsyncSqliteSaver.from_conn_string(sys.argv[1]) as saver:
         await saver.setup()
         app.state.saver = saver
-        app.state.agent = create_agent(ChatOpenAI(model="gpt-4o"), [book], checkpointer=saver, system_prompt=PROMPT)
+        model = ChatOpenAI(model="gpt-4o", stream_chunk_timeout=None)
+        app.state.agent = create_agent(model, [book], checkpointer=saver, system_prompt=PROMPT)
         yield
 
 
@@ -39,6 +42,18 @@ async def chat(name: str, message: Annotated[str, Body(embed=True)]) -> dict[str
     thread = {"configurable": {"thread_id": name}}
     result = await app.state.agent.ainvoke({"messages": [HumanMessage(message)]}, thread)
     return {"answer": result["messages"][-1].content}
+
+
+@app.post("/chat/{name}/stream")
+async def stream(name: str, message: Annotated[str, Body(embed=True)]) -> StreamingResponse:
+    async def events() -> AsyncIterator[str]:
+        question = {"messages": [HumanMessage(message)]}
+        thread = {"configurable": {"thread_id": name}}
+        async for chunk, _ in app.state.agent.astream(question, thread, stream_mode="messages"):
+            if isinstance(chunk, AIMessage) and chunk.text:
+                yield f"data: {json.dumps({'delta': chunk.text})}\n\n"
+
+    return StreamingResponse(events(), media_type="text/event-stream")
 
 
 @app.get("/state")

@@ -1,12 +1,15 @@
 """An agent of the OpenAI Agents SDK, with one in-memory session for each conversation."""
 
+import json
 import os
 import uuid
+from collections.abc import AsyncIterator
 from typing import Annotated, Any
 
 import uvicorn
 from agents import Agent, Runner, SQLiteSession, function_tool, set_tracing_disabled
 from fastapi import Body, FastAPI
+from fastapi.responses import StreamingResponse
 
 # Every replica and every replay would upload the same trace.
 set_tracing_disabled(True)
@@ -33,6 +36,16 @@ def session(name: str) -> SQLiteSession:
 async def chat(name: str, message: Annotated[str, Body(embed=True)]) -> dict[str, str]:
     result = await Runner.run(agent, message, session=session(name))
     return {"answer": result.final_output}
+
+
+@app.post("/chat/{name}/stream")
+async def stream(name: str, message: Annotated[str, Body(embed=True)]) -> StreamingResponse:
+    async def events() -> AsyncIterator[str]:
+        async for event in Runner.run_streamed(agent, message, session=session(name)).stream_events():
+            if event.type == "raw_response_event" and event.data.type == "response.output_text.delta":
+                yield f"data: {json.dumps({'delta': event.data.delta})}\n\n"
+
+    return StreamingResponse(events(), media_type="text/event-stream")
 
 
 @app.get("/state")

@@ -1,11 +1,14 @@
 """A Pydantic AI agent that keeps each conversation's messages."""
 
+import json
 import os
 import uuid
+from collections.abc import AsyncIterator
 from typing import Annotated
 
 import uvicorn
 from fastapi import Body, FastAPI
+from fastapi.responses import StreamingResponse
 from pydantic_ai import Agent, ModelMessage
 
 agent = Agent("openai:gpt-4o", instructions="Be brief.")
@@ -24,6 +27,18 @@ async def chat(name: str, message: Annotated[str, Body(embed=True)]) -> dict[str
     result = await agent.run(message, message_history=history.get(name))
     history[name] = result.all_messages()
     return {"answer": result.output}
+
+
+@app.post("/chat/{name}/stream")
+async def stream(name: str, message: Annotated[str, Body(embed=True)]) -> StreamingResponse:
+    async def events() -> AsyncIterator[str]:
+        async with agent.run_stream(message, message_history=history.get(name)) as result:
+            # By default, tokens are grouped by the time of their arrival, which differs between replicas.
+            async for delta in result.stream_text(delta=True, debounce_by=None):
+                yield f"data: {json.dumps({'delta': delta})}\n\n"
+        history[name] = result.all_messages()
+
+    return StreamingResponse(events(), media_type="text/event-stream")
 
 
 @app.get("/state")

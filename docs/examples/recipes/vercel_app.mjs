@@ -2,7 +2,7 @@
 import process from 'node:process';
 
 import { openai } from '@ai-sdk/openai';
-import { generateId, generateText, stepCountIs, tool } from 'ai';
+import { generateId, generateText, stepCountIs, streamText, tool } from 'ai';
 import express from 'express';
 import { z } from 'zod';
 
@@ -22,6 +22,15 @@ express()
     const result = await generateText({ ...agent, messages });
     history.set(request.params.name, [...messages, ...result.response.messages]);
     response.json({ answer: result.text });
+  })
+  .post('/chat/:name/stream', (request, response) => {
+    const messages = (history.get(request.params.name) ?? []).concat({ role: 'user', content: request.body.message });
+    const result = streamText({
+      ...agent,
+      messages,
+      onFinish: (event) => void history.set(request.params.name, [...messages, ...event.response.messages]),
+    });
+    result.pipeUIMessageStreamToResponse(response);
   })
   .get('/state', (_, response) => response.json(Object.fromEntries(history)))
   .post('/restore', (request, response) => {

@@ -95,7 +95,14 @@ fn each_request_makes_one_call_and_a_rebuild_or_restart_makes_none() -> Result<(
         let (status, body) =
             session.write("POST", ["/ask", "/stream"][number % 2], &number.to_string(), "Why?")?;
         ensure!(status == 200 && body.len() > 100, "{status} {body}");
-        Ok(serde_json::from_str(&body)?)
+        if number.is_multiple_of(2) {
+            return Ok(serde_json::from_str(&body)?);
+        }
+        let mut answer = String::new();
+        for event in body.lines().filter_map(|line| line.strip_prefix("data: ")) {
+            answer += serde_json::from_str::<Value>(event)?["delta"].as_str().context("find the token")?;
+        }
+        Ok(json!(answer))
     };
     // These reads call the same upstream, and must pass through.
     let answers: Vec<Value> =

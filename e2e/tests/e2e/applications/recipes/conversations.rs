@@ -1,25 +1,23 @@
 //! Agents with one key for each conversation, under the manifest in the concurrency guide.
 
 use std::sync::PoisonError;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::guides;
 use decree_e2e::util::threads::join;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::{RUNNING, Recipes, wait_output};
+use super::model::Model;
+use super::{RUNNING, Recipes, chat, ensure_no_finding, wait_output};
 use crate::applications::session::{Agent, Session, until};
 use crate::applications::{problems, restore_second_agent, send, state_hashes};
 
 const GUIDE: &str = include_str!("../../../../../docs/how-to/concurrency.md");
-const CONVERSATIONS: u64 = 64;
+const CONVERSATIONS: usize = 64;
 /// The conversations that run parallel tools, which takes a second model call.
-const WITH_TOOLS: u64 = 8;
-const CALLS_PER_ROUND: u64 = CONVERSATIONS + WITH_TOOLS;
-const TIMEOUT: Duration = Duration::from_secs(180);
+const WITH_TOOLS: usize = 8;
+const CALLS_PER_ROUND: usize = CONVERSATIONS + WITH_TOOLS;
 
 #[test]
 #[ignore = "needs LangGraph: cargo verify --full"]
@@ -35,9 +33,11 @@ fn the_vercel_ai_sdk_holds_64_conversations_through_failures() -> Result<()> {
 
 fn check(recipes: &Recipes, heading: &str) -> Result<()> {
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    std::fs::write(recipes.0.path().join("engine.yaml"), guides::block(GUIDE, "yaml")?)?;
+    let model = &Model::start(recipes)?;
+    std::fs::write(recipes.path.join("engine.yaml"), guides::block(GUIDE, "yaml")?)?;
+    recipes.replace("engine.yaml", "https://llm.example/v1", &model.url)?;
     recipes.replace("README.md", "--check-replay", "--no-reorder")?;
-    let mut chats = Conversations { recipes, session: recipes.start(heading)?, answers: Vec::new() };
+    let mut chats = Conversations { model, session: model.start_agent(heading)?, answers: Vec::new() };
 
     let calls = chats.round(|| wait_all_in_flight(recipes))?;
     ensure!(calls == CALLS_PER_ROUND, "{calls} model calls without a failure");
@@ -52,27 +52,28 @@ fn check(recipes: &Recipes, heading: &str) -> Result<()> {
     let leader = chats.agent_with_role("Leader")?;
     chats.round(|| wait_all_in_flight(recipes).and_then(|()| leader.kill()))?;
 
-    let before = recipes.model_calls()?;
+    let before = model.calls()?;
     restore_second_agent(&chats.session)?;
     chats.round(|| wait_all_in_flight(recipes))?;
-    let calls = recipes.model_calls()? - before;
+    let calls = model.calls()? - before;
     ensure!(calls == CALLS_PER_ROUND, "{calls} model calls in and after the restore");
 
     let hashes = state_hashes(&chats.session)?;
     chats.stop()?;
     // In this run, one copy applies the conversations in reverse order.
     recipes.replace("README.md", "--no-reorder", "--check-replay")?;
-    chats.session = recipes.start(heading)?;
+    let before = model.calls()?;
+    chats.session = model.start_agent(heading)?;
     ensure!(state_hashes(&chats.session)? == hashes, "the restart changed the state");
     chats.round(|| Ok(()))?;
-    let calls = recipes.model_calls()?;
+    let calls = model.calls()? - before;
     ensure!(calls == CALLS_PER_ROUND, "{calls} model calls in and after the restart");
     chats.stop()?;
     wait_output(&chats.session, "replay check passed")
 }
 
 struct Conversations<'a> {
-    recipes: &'a Recipes,
+    model: &'a Model<'a>,
     session: Session,
     /// What the clients received, by round and then by conversation.
     answers: Vec<Vec<String>>,
@@ -81,36 +82,35 @@ struct Conversations<'a> {
 impl Conversations<'_> {
     /// Continues every conversation, runs `meanwhile` once all of them wait for the model, and checks the replicas.
     /// Returns the number of model calls.
-    fn round(&mut self, meanwhile: impl FnOnce() -> Result<()>) -> Result<u64> {
-        let recipes = self.recipes;
+    fn round(&mut self, meanwhile: impl FnOnce() -> Result<()>) -> Result<usize> {
+        let model = self.model;
         let round = self.answers.len();
-        let model = recipes.model_url()?;
-        let before = recipes.model_calls()?;
-        let client = &Client::with_timeout(&self.session.url, TIMEOUT);
-        send(&model, "PUT", "/pause", &[], "true")?;
+        let before = model.calls()?;
+        let url = self.session.url.as_str();
+        let pause = model.pause_calls()?;
         let answers = std::thread::scope(|scope| -> Result<Vec<String>> {
             let clients: Vec<_> =
-                (0..CONVERSATIONS).map(|user| scope.spawn(move || ask(client, user, round))).collect();
+                (0..CONVERSATIONS).map(|user| scope.spawn(move || ask(url, user, round))).collect();
             let waiting = until("a model call from every conversation", || {
-                let calls = recipes.model_calls()? - before;
+                let calls = model.calls()? - before;
                 ensure!(calls >= CONVERSATIONS, "{calls} calls");
                 Ok(Some(()))
             });
             let result = waiting.and_then(|()| meanwhile());
-            send(&model, "PUT", "/pause", &[], "false")?;
+            drop(pause);
             result?;
             clients.into_iter().map(|client| join(client)?).collect()
         })?;
         self.answers.push(answers);
         self.ensure_replicas_match().with_context(|| format!("after round {round}"))?;
-        Ok(recipes.model_calls()? - before)
+        Ok(model.calls()? - before)
     }
 
     /// Checks that the replicas are equal, and have each answer once and in order.
     fn ensure_replicas_match(&self) -> Result<()> {
         let agents = self.session.settled()?;
         let states = agents.iter().map(|(agent, _)| agent.get("/state")).collect::<Result<Vec<_>>>()?;
-        for user in 0..CONVERSATIONS as usize {
+        for user in 0..CONVERSATIONS {
             let copies: Vec<&Value> = states.iter().map(|state| &state[format!("user{user}")]).collect();
             ensure!(copies.iter().all(|copy| *copy == copies[0]), "user{user} differs: {}", json!(copies));
             let stored = copies[0].to_string();
@@ -133,25 +133,17 @@ impl Conversations<'_> {
     }
 
     fn stop(&mut self) -> Result<()> {
-        ensure!(
-            self.session.interrupt()? && !self.session.output().contains("DIVERGED"),
-            "the copies differ"
-        );
-        Ok(())
+        ensure!(self.session.interrupt()?, "the run failed");
+        ensure_no_finding(&self.session)
     }
 }
 
-fn ask(client: &Client, user: u64, round: usize) -> Result<String> {
+/// Each conversation streams every second answer.
+fn ask(url: &str, user: usize, round: usize) -> Result<String> {
     // The model calls a tool for each word.
     let message = if user < WITH_TOOLS { "Rome Lima" } else { " " };
-    let request = Request {
-        method: "POST",
-        path: format!("/chat/user{user}"),
-        id: Some(format!("{user}-{round}")),
-        headers: vec![("content-type", "application/json".to_owned())],
-        body: json!({"message": message}).to_string(),
-    };
-    Ok(serde_json::from_value(client.send_acknowledged(&request, TIMEOUT)?.json()?["answer"].take())?)
+    let route = ["", "/stream"][(user + round) % 2];
+    chat::ask(url, &format!("/chat/user{user}{route}"), &format!("{user}-{round}"), message)
 }
 
 /// Waits until every replica is applying a command of each conversation.

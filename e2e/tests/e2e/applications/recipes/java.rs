@@ -4,27 +4,27 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_e2e::client::{Client, Request};
 use decree_e2e::util::threads::join;
-use serde_json::json;
 
-use super::{RUNNING, Recipes, wait_output};
+use super::chat::{self, CITIES};
+use super::model::Model;
+use super::{RUNNING, Recipes, ensure_no_finding, wait_output};
 use crate::applications::java::lifecycle;
-use crate::applications::send;
 use crate::applications::session::{Session, until};
 
 /// The window of the Drools rule, in milliseconds.
 const WINDOW: u64 = 5000;
 const USERS: [&str; 4] = ["ann", "bob", "cem", "dan"];
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TURNS_PER_ROUND: usize = USERS.len() + 1;
 
 #[test]
 #[ignore = "needs a JDK and Drools: cargo verify --full"]
 fn drools_on_the_wall_clock_stays_equal_and_expires_events_by_log_time() -> Result<()> {
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let recipes = Recipes::java()?;
-    pass_replay_check(&recipes, "Drools", |session| pay(session, 0))?;
-    let session = start_for_lifecycle(&recipes, "Drools")?;
+    pass_replay_check(recipes.start("Drools")?, |session| pay(session, 0))?;
+    prepare_lifecycle(&recipes)?;
+    let session = recipes.start("Drools")?;
     let ledger = lifecycle::check(&session, |round| pay(&session, round))?;
     ensure_verdicts_follow_times(&ledger)
 }
@@ -65,65 +65,64 @@ fn ensure_verdicts_follow_times(ledger: &str) -> Result<()> {
 
 #[test]
 #[ignore = "needs a JDK and LangChain4j: cargo verify --full"]
-fn langchain4j_with_keys_stays_equal_and_repeats_no_model_call() -> Result<()> {
+fn langchain4j_with_keys_streams_stays_equal_and_repeats_no_model_call() -> Result<()> {
+    const HEADING: &str = "LangChain4j";
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let recipes = Recipes::java()?;
+    let model = Model::start(&recipes)?;
     let flags = "--deterministic java --key segment:2 --no-reorder";
     recipes.replace("README.md", "--deterministic java", flags)?;
-    pass_replay_check(&recipes, "LangChain4j", |session| chat_at_once(&recipes, session, 0))?;
-    let session = start_for_lifecycle(&recipes, "LangChain4j")?;
-    let mut messages = 0;
+    pass_replay_check(model.start_agent(HEADING)?, |session| chat_round(&model, session, 0))?;
+    let before = model.calls()?;
+    ensure!(before == 2 * TURNS_PER_ROUND, "{before} model calls in the first run");
+
+    prepare_lifecycle(&recipes)?;
+    let session = model.start_agent(HEADING)?;
+    let mut turns = 0;
     let state = lifecycle::check(&session, |round| {
-        messages += USERS.len();
-        chat_at_once(&recipes, &session, round)
+        turns += TURNS_PER_ROUND;
+        chat_round(&model, &session, round)
     })?;
     let bookings = state.matches("booking ").count();
-    ensure!(bookings == 3 * messages, "{bookings} bookings in {state}");
-    let calls = recipes.model_calls()?;
-    ensure!(calls == 2 * messages as u64, "{calls} model calls for {messages} messages");
-    Ok(())
+    ensure!(bookings == 3 * turns, "{bookings} bookings in {state}");
+    let calls = model.calls()? - before;
+    ensure!(calls == 2 * turns, "{calls} model calls for {turns} turns");
+    ensure_no_finding(&session)
 }
 
-/// Sends a message from each user, and returns the answers. The model responds only once all of them wait for it.
-fn chat_at_once(recipes: &Recipes, session: &Session, round: usize) -> Result<Vec<String>> {
-    let model = recipes.model_url()?;
-    let expected = recipes.model_calls()? + USERS.len() as u64;
-    let chat = |user: &str| {
-        let request = Request {
-            method: "POST",
-            path: format!("/chat/{user}"),
-            id: Some(format!("{user}-{round}")),
-            headers: vec![("content-type", "application/json".to_owned())],
-            body: json!({"message": "Rome Lima Bern"}).to_string(),
-        };
-        let reply = Client::with_timeout(&session.url, TIMEOUT).send_acknowledged(&request, TIMEOUT)?;
-        anyhow::Ok(serde_json::from_value(reply.json()?["answer"].take())?)
+/// Sends a message from each user, and then a streamed one alone. Returns the answers.
+///
+/// Half of the users stream too. The model responds only once all of them wait for it.
+fn chat_round(model: &Model<'_>, session: &Session, round: usize) -> Result<Vec<String>> {
+    let expected = model.calls()? + USERS.len();
+    let ask = |number: usize| {
+        let path = format!("/chat/{}{}", USERS[number], ["", "/stream"][number % 2]);
+        chat::ask(&session.url, &path, &format!("{round}-{number}"), CITIES)
     };
-    send(&model, "PUT", "/pause", &[], "true")?;
-    std::thread::scope(|scope| {
-        let clients = USERS.map(|user| scope.spawn(move || chat(user)));
-        let waiting =
-            until("a call for every user", || Ok((recipes.model_calls()? >= expected).then_some(())));
-        send(&model, "PUT", "/pause", &[], "false")?;
+    let pause = model.pause_calls()?;
+    let mut answers = std::thread::scope(|scope| -> Result<Vec<String>> {
+        let clients: Vec<_> = (0..USERS.len()).map(|number| scope.spawn(move || ask(number))).collect();
+        let waiting = until("a call for every user", || Ok((model.calls()? >= expected).then_some(())));
+        drop(pause);
         waiting?;
         clients.into_iter().map(|client| join(client)?).collect()
-    })
+    })?;
+    answers.push(chat::stream(session, model, "/chat/ann/stream", &format!("{round}-alone"))?);
+    Ok(answers)
 }
 
-/// Runs the recipe with `--check-replay`, as its README does.
+/// Ends a run that has `--check-replay`, as in the README.
 fn pass_replay_check(
-    recipes: &Recipes,
-    heading: &str,
+    mut session: Session,
     write: impl FnOnce(&Session) -> Result<Vec<String>>,
 ) -> Result<()> {
-    let mut session = recipes.start(heading)?;
     write(&session)?;
     ensure!(session.interrupt()?, "the replay check failed");
-    wait_output(&session, "replay check passed")
+    wait_output(&session, "replay check passed")?;
+    ensure_no_finding(&session)
 }
 
-/// Starts the recipe with an empty log, and with the flags that [`lifecycle::check`] needs.
-fn start_for_lifecycle(recipes: &Recipes, heading: &str) -> Result<Session> {
-    recipes.replace("README.md", "--check-replay", "--handover --reset")?;
-    recipes.start(heading)
+/// Gives the next run an empty log, and the flags that [`lifecycle::check`] needs.
+fn prepare_lifecycle(recipes: &Recipes) -> Result<()> {
+    recipes.replace("README.md", "--check-replay", "--handover --reset")
 }

@@ -26,7 +26,7 @@ fn confirmed_writes_reach_every_copy_through_a_restore_and_a_restart() -> Result
     };
     let shell = |session: &Session, script: &str| {
         let script = script.replace("http://127.0.0.1:8080", &session.url);
-        run(Command::new("sh").args(["-ec", &script]).current_dir(&recipes.0))
+        run(Command::new("sh").args(["-ec", &script]).current_dir(&recipes.path))
     };
     let call = |session: &Session, arguments: &str| {
         shell(session, &format!(".venv/bin/python mcp_client.py {}/mcp {arguments}", session.url))

@@ -1,0 +1,114 @@
+//! The README's stand-in model, which serves HTTPS on a free port of the loopback interface.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+use anyhow::{Context, Result, bail};
+use decree_e2e::fixtures::guides;
+use decree_e2e::fixtures::tutorial::{self, Step};
+
+use super::Recipes;
+use crate::applications::session::{Session, until};
+
+const HEADING: &str = "Start the model";
+const DOCUMENTED_URL: &str = "https://localhost:8443/v1";
+const OUTPUT: &str = "model.log";
+
+/// A running `model.py`. It outlives the runs of `decree dev`, so it also counts the calls of their replays.
+pub(super) struct Model<'a> {
+    recipes: &'a Recipes,
+    process: Child,
+    pub(super) url: String,
+    /// The README's commands that set the variables, with this model's URL.
+    exports: String,
+}
+
+impl<'a> Model<'a> {
+    /// Starts the model, and puts its URL in the manifests.
+    pub(super) fn start(recipes: &'a Recipes) -> Result<Self> {
+        let guide = recipes.read("README.md")?;
+        let steps = tutorial::steps(guides::after(&guide, HEADING)?);
+        let [Step::Run(command), Step::Run(exports), ..] = steps[..] else {
+            bail!("the model's steps have changed: {steps:?}");
+        };
+        // Without this URL, a client would call its provider's public host.
+        if !exports.contains(&format!("OPENAI_BASE_URL={DOCUMENTED_URL} ")) {
+            bail!("the README does not set the model's URL: {exports}");
+        }
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", &format!("exec {command}")]).env("PORT", "0").current_dir(&recipes.path);
+        let process = shell.stdout(File::create(recipes.path.join(OUTPUT))?).spawn()?;
+        let mut model = Self { recipes, process, url: String::new(), exports: String::new() };
+        model.url = until("the model to listen", || Ok(model.printed("listening")?.pop()))?;
+        model.exports = exports.replace(DOCUMENTED_URL, &model.url);
+        for manifest in ["engine.yaml", "engine-sqlite.yaml"] {
+            recipes.replace(manifest, DOCUMENTED_URL, &model.url)?;
+        }
+        Ok(model)
+    }
+
+    /// Starts the agent under `heading`, in a shell that has the README's variables.
+    pub(super) fn start_agent(&self, heading: &str) -> Result<Session> {
+        self.recipes.start_after(&self.exports, heading)
+    }
+
+    /// The number of calls so far.
+    pub(super) fn calls(&self) -> Result<usize> {
+        Ok(self.lines("call")?.len())
+    }
+
+    /// The first message of each call so far.
+    pub(super) fn prompts(&self) -> Result<Vec<String>> {
+        self.printed("call")
+    }
+
+    /// The streamed answers whose last token the model has sent.
+    pub(super) fn answers(&self) -> Result<Vec<String>> {
+        self.printed("answer")
+    }
+
+    /// Holds back every response.
+    pub(super) fn pause_calls(&self) -> Result<Pause> {
+        Pause::new(self.recipes.path.join("pause-calls"))
+    }
+
+    /// Holds back every streamed answer after its first token.
+    pub(super) fn pause_streams(&self) -> Result<Pause> {
+        Pause::new(self.recipes.path.join("pause-streams"))
+    }
+
+    fn printed(&self, label: &str) -> Result<Vec<String>> {
+        let parse = |line: &String| serde_json::from_str(line).with_context(|| format!("read {line}"));
+        self.lines(label)?.iter().map(parse).collect()
+    }
+
+    fn lines(&self, label: &str) -> Result<Vec<String>> {
+        let prefix = format!("{label}: ");
+        let output = self.recipes.read(OUTPUT)?;
+        Ok(output.lines().filter_map(|line| line.strip_prefix(&prefix)).map(str::to_owned).collect())
+    }
+}
+
+impl Drop for Model<'_> {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The file that pauses the model. The model continues on drop.
+pub(super) struct Pause(PathBuf);
+
+impl Pause {
+    fn new(file: PathBuf) -> Result<Self> {
+        File::create(&file)?;
+        Ok(Self(file))
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
