@@ -16,6 +16,7 @@ use crate::model::conditions::{Problem, ValidationErrors};
 use crate::model::spec::{Backend, Class, Engine, Kafka};
 use crate::model::{credentials, pulsar, quantity};
 
+mod calls;
 mod class;
 pub(crate) mod features;
 mod import;
@@ -67,10 +68,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let generation = digest_generation(object).unwrap_or_default();
     let mut classes: Vec<Class> =
         spec.agents.iter().filter_map(|agent| class::class(agent, generation, &mut errors)).collect();
-    let recorded =
-        spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
+    calls::add(object, &mut classes, &mut errors);
     for class in &mut classes {
-        class.settings.extensions.recorded = recorded.clone().collect();
         class.settings.extensions.snapshot_exclude =
             snapshots::excluded_paths(object, &class.name, &mut errors);
     }
