@@ -104,6 +104,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::remediation::a_pod_with_leftover_state", "kills container processes"),
     ("guarantees::sidecar_crash::", "kills container processes"),
     ("guarantees::snapshots::", "loads an image onto the nodes"),
+    ("guarantees::streamed_conversation::", "loads an image onto the nodes, and kills container processes"),
     ("guarantees::suspect::", "stops container processes"),
     ("guarantees::traces::", "loads an image onto the nodes"),
     ("guarantees::web::", "loads an image onto the nodes"),
@@ -113,10 +114,18 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
 pub(crate) const NEED_A_RELEASE: &[(Release, &[&str])] = &[
     (Release::FIRST, &["serial::upgrade::an_upgrade_"]),
     (Release::WITH_SNAPSHOTS, &["serial::upgrade::snapshots_"]),
-    (Release::V0_2, &["serial::upgrade::release_0_2", "applications::upgrade::release_0_2"]),
+    (
+        Release::V0_2,
+        &[
+            "serial::upgrade::release_0_2",
+            "applications::upgrade::release_0_2",
+            "applications::upgrade::generators::release_0_2",
+        ],
+    ),
     (Release::V0_3, &["serial::upgrade::rollback::release_0_3", "applications::upgrade::release_0_3"]),
     (Release::V0_4, &["serial::upgrade::rollback::release_0_4", "applications::upgrade::release_0_4"]),
     (Release::V0_5, &["serial::upgrade::rollback::release_0_5", "applications::upgrade::release_0_5"]),
+    (Release::V0_6, &["applications::upgrade::generators::release_0_6"]),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.
