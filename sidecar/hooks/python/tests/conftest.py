@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import decree_hook
-from decree_hook import context, monotonic, ticking
+from decree_hook import addresses, context, direct, files, monotonic, ticking
 
 _problems = []
 with tempfile.TemporaryDirectory() as _directory:
@@ -17,6 +17,7 @@ context.process.serving = True
 # These modules import the hook's servers, which must load after the hook is installed.
 from client import Client  # noqa: E402
 from serving import SERVERS, serve  # noqa: E402
+from sidecar import running  # noqa: E402
 from support import stage  # noqa: E402
 
 
@@ -52,6 +53,33 @@ def pass_time(monkeypatch):
     return lambda duration: seconds.__setitem__(0, seconds[0] + duration)
 
 
+@pytest.fixture
+def sidecar():
+    with running() as server:
+        yield server
+
+
+@pytest.fixture
+def proxy(monkeypatch):
+    """A server that the proxy variables name, with a password."""
+    with running() as server:
+        for name in ("no_proxy", "NO_PROXY", "all_proxy", "ALL_PROXY"):
+            monkeypatch.delenv(name, raising=False)
+        for name in ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"):
+            monkeypatch.setenv(name, server.origin.replace("//", "//user:password@"))
+        yield server
+
+
+@pytest.fixture
+def direct_calls(tmp_path, monkeypatch):
+    """Returns a function that reads the reports of direct calls, by the names of their files."""
+    (tmp_path / "status").mkdir()
+    monkeypatch.setattr(files, "directory", str(tmp_path))
+    monkeypatch.setattr(addresses, "_known", None)
+    monkeypatch.setattr(direct, "_written", {})
+    return lambda: {path.name: path.read_text() for path in (tmp_path / "status").iterdir()}
+
+
 @pytest.fixture(scope="session")
 def hook_directory(tmp_path_factory):
     return tmp_path_factory.mktemp("hook")
@@ -66,8 +94,8 @@ def hooked_environment(hook_directory):
 def server(request, hooked_environment, tmp_path_factory):
     """Each supported server in turn. All tests share one process of it."""
     name = request.param
-    with serve(name, SERVERS[name], hooked_environment, tmp_path_factory.mktemp("server")) as running:
-        yield running
+    with serve(name, SERVERS[name], hooked_environment, tmp_path_factory.mktemp("server")) as started:
+        yield started
 
 
 @pytest.fixture

@@ -13,10 +13,13 @@ from support import TIMEOUT
 os.environ["no_proxy"] = "*"
 
 EVENTS = b"".join(b'data: {"choices":[{"delta":{"content":"%c"}}]}\n\n' % c for c in b"abc") + b"data: [DONE]\n\n"
+# The step of a stream that closes the connection without the last chunk.
+BREAK = object()
 
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = property(lambda self: self.server.address_family == socket.AF_INET)
 
     def handle(self):
         with suppress(ConnectionError):  # A client need not read the response.
@@ -25,6 +28,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         self.server.calls.append((self.command, self.path, body, self.headers.get_all("decree-command")))
+        self.server.headers.append(self.headers)
+        script = self.server.streams.get(self.path.rpartition("/")[2])
+        if script is not None:
+            self.stream(script)
+            return
         if self.path.endswith("/hang"):
             self.server.stopping.wait(TIMEOUT)
             return
@@ -32,12 +40,30 @@ class Handler(BaseHTTPRequestHandler):
             time.sleep(0.05)
         if self.path.endswith("/redirect"):
             self.respond(303, b"", location="/elsewhere")
+        elif self.path.endswith("/login"):
+            self.respond(302, b"", location="home", **{"set-cookie": "user=ann"})
         elif self.path.endswith("/embeddings") and self.headers["x-stainless-retry-count"] == "0":
             self.respond(500, b"")
         else:
             self.respond(200, EVENTS if b'"stream":true' in body else b"{}")
 
-    do_GET = do_POST
+    do_GET = do_CONNECT = do_POST
+
+    def stream(self, script):
+        self.send_response_only(200)
+        self.send_header("content-type", "text/event-stream")
+        self.send_header("transfer-encoding", "chunked")
+        self.send_header("decree-stream", "lines" if self.path.endswith("/lines") else "events")
+        self.end_headers()
+        for step in script:
+            if step is BREAK:
+                self.close_connection = True
+                return
+            if callable(step):
+                step()
+            else:
+                self.wfile.write(b"%x\r\n%b\r\n" % (len(step), step))
+        self.wfile.write(b"0\r\n\r\n")
 
     def respond(self, status, body, **headers):
         self.send_response_only(status)
@@ -51,7 +77,10 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class Sidecar(ThreadingTCPServer):
-    """Lists the requests that it receives. A first attempt to create an embedding fails."""
+    """Lists the requests that it receives. A first attempt to create an embedding fails.
+
+    `streams` maps the last segment of a path to the steps of its response: chunks, functions to call, or `BREAK`.
+    """
 
     daemon_threads = True
 
@@ -59,8 +88,19 @@ class Sidecar(ThreadingTCPServer):
         self.address_family = socket.AF_UNIX if path else socket.AF_INET
         super().__init__(path or ("127.0.0.1", 0), Handler)
         self.calls, self.slow, self.stopping = [], slow, threading.Event()
+        self.headers, self.streams = [], {}
         self.origin = "http://sidecar" if path else f"http://127.0.0.1:{self.server_address[1]}"
         self.upstream = f"{self.origin}/v1/upstreams/llm"
+
+    def routes(self, **prefixes):
+        """Returns the header that routes these upstreams to this server."""
+        return " ".join([self.origin.removeprefix("http://"), *(f"{name}={url}" for name, url in prefixes.items())])
+
+    def paths(self):
+        return [path for _, path, *_ in self.calls]
+
+    def header(self, name):
+        return [headers[name] for headers in self.headers]
 
     def marks(self):
         return [marks and ",".join(marks) for *_, marks in self.calls]

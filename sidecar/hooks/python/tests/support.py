@@ -21,8 +21,8 @@ TIMEOUT = 60
 
 
 @contextmanager
-def handling(*headers):
-    request = servers.begin(headers, "POST", "/")
+def handling(*headers, target="/", routes=None):
+    request = servers.begin(headers, "POST", target, [routes] if routes else [])
     token = current.set(Scope(request))
     try:
         yield request
@@ -30,8 +30,8 @@ def handling(*headers):
         servers.end(request, token)
 
 
-def command(entropy=ENTROPY, milliseconds=1_700_000_000_123, generator=None, position=7):
-    return handling(f"{TOKEN} {generator or GENERATOR} {position} {milliseconds} {entropy}")
+def command(entropy=ENTROPY, milliseconds=1_700_000_000_123, generator=None, position=7, **delivery):
+    return handling(f"{TOKEN} {generator or GENERATOR} {position} {milliseconds} {entropy}", **delivery)
 
 
 def read():

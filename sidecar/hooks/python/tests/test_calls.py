@@ -53,12 +53,6 @@ def with_aiohttp(url, headers, connector=aiohttp.TCPConnector):
 CLIENTS = [with_urllib, with_requests, with_httpx, with_httpx2, with_async_httpx, with_aiohttp]
 
 
-@pytest.fixture
-def sidecar():
-    with running() as server:
-        yield server
-
-
 @pytest.mark.parametrize("call", CLIENTS)
 def test_a_call_to_an_upstream_gets_the_mark_of_its_caller(sidecar, call):
     with command():

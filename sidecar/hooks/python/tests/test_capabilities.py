@@ -15,7 +15,7 @@ ADDED = {
     "4": ["caller_entropy", "short_waits", "ordered_results", "task_hashes"],
     "5": ["monotonic_clock", "signature_nonces", "handlers"],
     "6": ["handler_calls", "real_child_entropy"],
-    "7": ["child_seeds"],
+    "7": ["child_seeds", "routed_calls", "stream_reads"],
 }
 
 

@@ -21,7 +21,8 @@ import uuid_utils
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import StateGraph
 
-from decree_hook.calls import _mark
+from decree_hook.calls import Call
+from decree_hook.routes import Url
 from decree_hook.servers.asgi import _serve
 from sidecar import running
 from support import TIMEOUT, TOKEN, command
@@ -31,9 +32,14 @@ POSITIONS = [1, 2, 3]
 STANDARD_UUIDS = [getattr(uuid, name) for name in ("uuid1", "uuid4", "uuid6", "uuid7") if hasattr(uuid, name)]
 
 
+def mark() -> bytes:
+    call = Call("POST", Url("http", "127.0.0.1", 7070, "/v1/upstreams/llm"), [], lambda: False)
+    return call.header_changes(False)["decree-command"].encode()
+
+
 def observe() -> list[object]:
     functions = [*STANDARD_UUIDS, uuid6.uuid6, uuid6.uuid7, uuid_utils.uuid1, uuid_utils.uuid6, uuid_utils.uuid7]
-    return [_mark(b"/v1/upstreams/llm"), time.time(), random.random(), *(str(function()) for function in functions)]
+    return [mark(), time.time(), random.random(), *(str(function()) for function in functions)]
 
 
 async def deliver(create: Callable[[], Handler], generator: int, groups: list[list[int]]) -> dict[int, Any]:
@@ -122,7 +128,7 @@ def test_a_handler_can_become_a_worker_after_its_response(generator: int) -> Non
         async def application(_scope: object, _receive: object, send: Any) -> bytes:
             await send({"type": "http.response.body"})
             await jobs.get()
-            return _mark(b"/v1/upstreams/llm")
+            return mark()
 
         headers = [(b"decree-hook", f"{TOKEN} {generator} 1 0 {1:064x}".encode())]
         connection = {"type": "http", "path": "/", "headers": headers}
@@ -145,7 +151,7 @@ def test_a_new_queue_is_not_taken_for_a_freed_pool() -> None:
         queues = [queue.SimpleQueue() for _ in range(1000)]
         for jobs in queues:
             jobs.put("job")
-    assert {Context().run(lambda jobs: jobs.get() and _mark(b"/v1/upstreams/llm"), jobs) for jobs in queues} == {b"7"}
+    assert {Context().run(lambda jobs: jobs.get() and mark(), jobs) for jobs in queues} == {b"7"}
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 import waitress.channel
 
+from sidecar import running
 from support import ENTROPY, HEADER, LOG_TIME, TIMEOUT, TOKEN, UUIDS, command
 
 
@@ -76,6 +77,25 @@ def test_a_clients_own_headers_do_not_disable_the_real_one(connection):
     seen, headers = observe(connection, *bogus, ("decree-hook", HEADER), *bogus)
     assert seen["uuid"] == UUIDS[0]
     assert TOKEN not in headers
+
+
+def test_routes_are_removed_and_apply_only_to_an_authentic_command(connection):
+    with running() as sidecar:
+        routes = ("Decree-Hook-Routes", sidecar.routes(other="https://a.test/x,y", llm=f"{sidecar.origin}/v1"))
+        call = ("work", f"call-port-{sidecar.server_address[1]}")
+        authentic = HEADER.replace(" 2 ", " 7 ")
+        for hook in ([("decree-hook", authentic)], [("decree-hook", authentic.replace(TOKEN, "0" * 64))], []):
+            _, headers = observe(connection, *hook, routes, call)
+            assert "a.test" not in headers
+    assert sidecar.paths() == ["/v1/upstreams/llm/ask", "/v1/ask", "/v1/ask"]
+
+
+def test_a_direct_call_is_reported_with_the_commands_method_and_path(connection, hook_directory):
+    with running() as service:
+        port = service.server_address[1]
+        report = hook_directory / f"status/direct-localhost_{port}"
+        send(connection, "/shop/?key=secret", ("decree-hook", HEADER), ("work", f"connect-port-{port}"))
+    assert report.read_text() == f"tcp localhost {port} GET /shop/\n"
 
 
 def test_an_old_log_time_does_not_close_the_connection(connection):

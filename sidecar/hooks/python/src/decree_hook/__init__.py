@@ -6,6 +6,8 @@ its own code for that module only then, because every Python process in the cont
 
 from __future__ import annotations
 
+import os
+
 TYPE_CHECKING = False  # Importing `typing` would double the time that the hook takes to load.
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,17 +43,22 @@ PATCHES = {
     "asyncio.base_events": (
         "async_waits:patch_event_loop tasks:patch_event_loop results:patch_event_loop deadlines:patch_event_loop"
     ),
-    "uvloop": "async_waits:patch_uvloop tasks:patch_uvloop results:patch_uvloop deadlines:patch_uvloop",
+    "uvloop": (
+        "async_waits:patch_uvloop tasks:patch_uvloop results:patch_uvloop deadlines:patch_uvloop sockets:patch_uvloop"
+    ),
     "anyio": "async_waits:patch_anyio",
     "anyio._backends._asyncio": "deadlines:patch_cancel_scopes",
     "anyio._core._eventloop": "deadlines:patch_anyio_sleep",
     "anyio.to_thread": "results:patch_anyio_threads",
-    "http.client": "calls:patch_http_client",
-    "httpcore": "calls:patch_httpcore",
-    "httpcore2": "calls:patch_httpcore",
-    "aiohttp.client": "calls:patch_aiohttp_session",
-    "aiohttp.client_reqrep": "calls:patch_aiohttp_request",
-    "aiohttp.connector": "clients:patch_aiohttp_pool",
+    "socket": "sockets:patch_socket",
+    "gevent._socketcommon": "sockets:patch_gevent",
+    "http.client": "calls.http_client:patch_http_client",
+    "urllib3.connectionpool": "calls.urllib3_pools:patch_pools",
+    "httpcore": "calls.httpcore_pools:patch_httpcore",
+    "httpcore2": "calls.httpcore_pools:patch_httpcore",
+    "aiohttp.client": "calls.aiohttp_client:patch_session",
+    "aiohttp.client_reqrep": "calls.aiohttp_client:patch_messages",
+    "aiohttp.connector": "clients:patch_aiohttp_pool calls.aiohttp_client:patch_connector",
     "openai._base_client": "clients:patch_model_client",
     "anthropic._base_client": "clients:patch_model_client",
     "uuid_utils": "libraries.native_uuids:patch_uuids",
@@ -118,3 +125,7 @@ def install(directory: str, report: Callable[[str], None]) -> None:
     context.process.token = token
     report("")
     imports.watch(PATCHES, UNCOVERED, fail)
+    if "DECREE_REPORT_WRITES" in os.environ:
+        from . import written
+
+        written.watch()

@@ -1,4 +1,4 @@
-"""Knows the addresses that lead to the application's own class. `crds/wire/src/hook.rs` specifies their sources."""
+"""Knows the addresses of the sidecar and of the application's class. `crds/wire/src/hook.rs` has their sources."""
 
 from __future__ import annotations
 
@@ -21,6 +21,11 @@ def is_own_class(host: str | None, port: int | None) -> bool:
         )
         _known = frozenset((_normalize(name), number) for name, _, number in entries)
     return (_normalize(host or ""), str(port or 80)) in _known
+
+
+def is_local_api(port: int) -> bool:
+    """Whether the sidecar's local API has this port on the loopback interface."""
+    return os.environ.get("DECREE_API", "").endswith(f":{port}")
 
 
 def _normalize(host: str) -> str:

@@ -42,6 +42,10 @@ class Capabilities:
         self.real_child_entropy = generator >= 6
         # Each job in a child process has a seed from its command instead.
         self.child_seeds = generator >= 7
+        # A request whose URL matches one of the command's routes goes to the sidecar.
+        self.routed_calls = generator >= 7
+        # A recorded stream is read as it arrives, one event or line at a time.
+        self.stream_reads = generator >= 7
 
 
 # The keys are the versions as the sidecar writes them.

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from .generator import Entropy
     from .handlers import Handler
     from .polling import Reading
+    from .routes import Routes
     from .sequencer import Sequencer
 
 # Seconds for which work keeps a command's values after the application has handled the request. Background
@@ -64,9 +65,12 @@ class Request:
         "is_load",
         "is_replay_read",
         "may_overlap",
+        "method",
         "position",
         "responded",
+        "routes",
         "sequencers",
+        "target",
         "time",
         "waits",
     )
@@ -74,6 +78,10 @@ class Request:
     capabilities: Capabilities
     entropy: Entropy
     position: int
+    # The method, and the path with any query.
+    method: str
+    target: str
+    routes: Routes | None
     # True for the request that loads a snapshot. It has values like a command, but its calls are not recorded.
     is_load: bool
     # The log time, in nanoseconds since the epoch.
@@ -115,6 +123,7 @@ class Request:
         request.may_overlap, request.began, request.ended = capabilities.overlap, next(_events), _NEVER
         request.sequencers = {}
         request.has_stalled = False
+        request.method, request.target, request.routes = "", "", None
         return request
 
     def supersede_previous(self) -> None:
@@ -214,6 +223,17 @@ def command_scope() -> Scope | None:
     if expires is _NEVER or monotonic() < max(expires, scope.expires):
         return scope
     return None
+
+
+def current_command() -> Request | None:
+    """Returns the command of the log for which the calling code works. A load or a replay's read is none."""
+    scope = command_scope()
+    return None if scope is None or scope.request.is_load else scope.request
+
+
+def real_monotonic() -> float:
+    """Reads the system's clock without counting as a read by the command."""
+    return monotonic()
 
 
 def note_failure() -> None:

@@ -7,6 +7,8 @@ import sys
 
 from . import files
 
+_MAX_PATH_LENGTH = 200
+
 
 def warn(message: str) -> None:
     """Does not use `warnings`, whose filters could hide the message or turn it into an exception."""
@@ -14,6 +16,13 @@ def warn(message: str) -> None:
         sys.stderr.write(f"decree: warning: {message}\n")
     except (AttributeError, OSError, ValueError):
         pass  # The process has no standard error.
+
+
+def describe(method: str, target: str) -> str:
+    """Returns `METHOD PATH` for a command. The query is left out, because it can hold secrets."""
+    path = target.partition("?")[0][:_MAX_PATH_LENGTH]
+    escaped = "".join(char if "!" <= char <= "~" else f"%{ord(char):02X}" for char in path)
+    return f"{method or '-'} {escaped or '/'}"
 
 
 def publish(kind: str, message: str) -> None:

@@ -27,6 +27,16 @@ def is_tracer(module: object) -> bool:
     return f"{module}.".startswith(TRACERS)
 
 
+def is_called_from(modules: tuple[str, ...]) -> bool:
+    """Whether any function on the stack is in one of these modules or packages, whose names end with a dot."""
+    frame = sys._getframe().f_back
+    while frame is not None:
+        if f"{frame.f_globals.get('__name__')}.".startswith(modules):
+            return True
+        frame = frame.f_back
+    return False
+
+
 def caller_scope() -> Scope | None:
     """Returns the scope whose clock and randomness the calling code gets."""
     scope = command_scope()

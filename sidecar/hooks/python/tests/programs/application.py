@@ -5,8 +5,11 @@ The module `work` handles POST requests.
 
 import json
 import random
+import re
+import socket
 import sys
 import time
+import urllib.request
 import uuid
 
 import work
@@ -16,6 +19,10 @@ WEIGHT = random.random()
 
 def observe(headers):
     seen = {"time": time.time(), "uuid": str(uuid.uuid4()), "random": random.random(), "weight": WEIGHT}
+    if port := re.search(r"call-port-(\d+)", repr(headers)):
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://127.0.0.1:{port[1]}/v1/ask").close()
+    if port := re.search(r"connect-port-(\d+)", repr(headers)):
+        socket.create_connection(("localhost", int(port[1]))).close()
     return json.dumps({**seen, "headers": repr(headers)}).encode()
 
 

@@ -14,13 +14,15 @@ from ..context import Request, Scope, current, process
 from ..generator import Entropy
 from ..handlers import Handler, registry
 from ..monotonic import note_command
+from ..routes import Routes
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
     from contextvars import Token
 
 HEADER = "decree-hook"
+ROUTES_HEADER = "decree-hook-routes"
 PROBE_PATH = "/.decree/hook"
 SUPPORTED_VERSIONS = ",".join(BY_GENERATOR)
 # The number of bytes to read at a time from the body of a refused request.
@@ -46,17 +48,29 @@ class Reply:
             self.headers.append(("decree-hook-running", " ".join(running)))
 
 
+class _Delivery:
+    """A command as it arrived: the fields of its header, its method and target, and the values of `ROUTES_HEADER`."""
+
+    __slots__ = ("fields", "method", "routes", "target")
+
+    def __init__(self, fields: re.Match[str], method: str, target: str, routes: Sequence[str]) -> None:
+        self.fields = fields
+        self.method = method
+        self.target = target
+        self.routes = routes
+
+
 class Blocked:
     """A command that running handlers block. It has no clock or entropy yet. The module `holding` waits with it."""
 
     __slots__ = ("_blockers", "_command", "_handler", "wait")
 
-    def __init__(self, command: re.Match[str], handler: Handler, blockers: list[str]) -> None:
+    def __init__(self, command: _Delivery, handler: Handler, blockers: list[str]) -> None:
         self._command = command
         self._handler = handler
         self._blockers = blockers
         # The longest time to hold the command, in seconds.
-        self.wait = int(command["wait"]) / 1000
+        self.wait = int(command.fields["wait"]) / 1000
 
     def retry(self, on_change: Callable[[], None]) -> Request | None:
         """Starts the command, or returns None and calls `on_change` later, when another attempt may succeed."""
@@ -67,8 +81,11 @@ class Blocked:
         return _refusal("handler", self._blockers)
 
 
-def begin(values: Iterable[str], method: str, path: str) -> Request | Reply | Blocked:
-    """Starts a request whose `decree-hook` headers had `values`, unless it is the probe, refused or blocked."""
+def begin(values: Iterable[str], method: str, path: str, routes: Sequence[str] = ()) -> Request | Reply | Blocked:
+    """Starts a request whose `decree-hook` headers had `values`, unless it is the probe, refused or blocked.
+
+    `path` is not decoded, and may have a query. `routes` are the values of the `decree-hook-routes` headers.
+    """
     is_for_another_process = False
     for value in values:
         # Servers join repeated headers with commas, and a client may have sent one of its own.
@@ -82,9 +99,9 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | Reply | Bl
                 continue
             command = _COMMAND.fullmatch(fields)
             if command and command["process"] is None:
-                return _start(command, None)
+                return _start(_Delivery(command, method, path, routes), None)
             if command and BY_GENERATOR[command["generator"]].handlers:
-                return _admit(command)
+                return _admit(_Delivery(command, method, path, routes))
             kind, _, expected = fields.partition(" ")
             if kind == "probe" and method == "GET" and path.endswith(PROBE_PATH) and process.healthy:
                 return _answer_probe(expected)
@@ -109,7 +126,8 @@ def _accepts(expected_process: str) -> bool:
     return expected_process in ("-", identity.own())
 
 
-def _admit(command: re.Match[str]) -> Request | Reply | Blocked:
+def _admit(delivery: _Delivery) -> Request | Reply | Blocked:
+    command = delivery.fields
     if not _accepts(command["process"]):
         return _refusal("process", [])
     label = command["label"]
@@ -117,15 +135,19 @@ def _admit(command: re.Match[str]) -> Request | Reply | Blocked:
     if command["wait"] == "release":
         registry.release_and_start(handler)
     elif blockers := registry.start(handler):
-        return Blocked(command, handler, blockers)
-    return _start(command, handler)
+        return Blocked(delivery, handler, blockers)
+    return _start(delivery, handler)
 
 
-def _start(command: re.Match[str], handler: Handler | None) -> Request:
+def _start(delivery: _Delivery, handler: Handler | None) -> Request:
+    command = delivery.fields
     position = int(command["position"]) if command["position"].isdigit() else None
     entropy = Entropy(bytes.fromhex(command["entropy"]))
     request = Request.command(BY_GENERATOR[command["generator"]], position, int(command["time"]) * 1_000_000, entropy)
     request.handler = handler
+    request.method, request.target = delivery.method, delivery.target
+    if delivery.routes and request.capabilities.routed_calls:
+        request.routes = Routes.parse(delivery.routes[-1])
     if command["position"] == "read":
         request.is_replay_read = True
     else:

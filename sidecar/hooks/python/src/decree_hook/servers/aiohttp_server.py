@@ -4,23 +4,24 @@ from __future__ import annotations
 
 from ..context import Request, Scope, current, note_failure, run_in
 from ..patching import replaces
-from . import HEADER, Blocked, Reply, begin, end, finish, leave
+from . import HEADER, ROUTES_HEADER, Blocked, Reply, begin, end, finish, leave
 from .holding import hold_task
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_HEADER = HEADER.encode()
+_HEADERS = (HEADER.encode(), ROUTES_HEADER.encode())
 
 
-def _take_header(request: Any) -> list[str]:
+def _take_headers(request: Any) -> tuple[list[str], list[str]]:
+    """Returns the values of `HEADER` and of `ROUTES_HEADER`."""
     message = request._message
-    if HEADER not in message.headers:
-        return []
+    if HEADER not in message.headers and ROUTES_HEADER not in message.headers:
+        return [], []
     headers = message.headers.copy()
-    values: list[str] = headers.popall(HEADER)
-    raw = tuple(header for header in message.raw_headers if header[0].lower() != _HEADER)
+    values = headers.popall(HEADER, []), headers.popall(ROUTES_HEADER, [])
+    raw = tuple(header for header in message.raw_headers if header[0].lower() not in _HEADERS)
     request._headers = type(message.headers)(headers)
     request._message = message._replace(headers=request._headers, raw_headers=raw)
     for view in ("headers", "raw_headers", "message"):
@@ -65,7 +66,8 @@ def patch_aiohttp(module: Any) -> None:
 
     @replaces(cls, "_handle_request")
     async def handle(self: Any, incoming: Any, start_time: object, handler: object) -> Any:
-        request = begin(_take_header(incoming), incoming.method, incoming._message.path)
+        values, routes = _take_headers(incoming)
+        request = begin(values, incoming.method, incoming._message.path, routes)
         if not isinstance(request, Request):
             return await intercept(self, incoming, start_time, handler, request)
         token = current.set(Scope(request))

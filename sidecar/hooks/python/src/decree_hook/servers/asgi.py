@@ -5,7 +5,7 @@ from __future__ import annotations
 from ..clock import keep_real_time
 from ..context import Request, Scope, current
 from ..patching import replaces
-from . import HEADER, Blocked, Reply, begin, end, leave
+from . import HEADER, ROUTES_HEADER, Blocked, Reply, begin, end, leave
 from .asgi_workarounds import keep_connection_after_failure, lift_queue_limit
 from .holding import hold_task
 
@@ -17,22 +17,26 @@ if TYPE_CHECKING:
     Application = Callable[..., Awaitable[Any]]
 
 _HEADER = HEADER.encode()
+_ROUTES_HEADER = ROUTES_HEADER.encode()
+_HEADERS = (_HEADER, _ROUTES_HEADER)
 
 
 def _begin(connection: dict[str, Any]) -> Request | Reply | Blocked:
     headers = connection["headers"]
     for name, _ in headers:
-        if name == _HEADER:
+        if name in _HEADERS:
             break
     else:
         return Request()
     values = [value.decode("latin-1") for name, value in headers if name == _HEADER]
-    others = [header for header in headers if header[0] != _HEADER]
+    routes = [value.decode("latin-1") for name, value in headers if name == _ROUTES_HEADER]
+    others = [header for header in headers if header[0] not in _HEADERS]
     if isinstance(headers, list):
         headers[:] = others  # The server keeps its own reference to the list.
     else:
         connection["headers"] = others
-    return begin(values, connection.get("method", ""), connection["path"])
+    path = (connection.get("raw_path") or b"").decode("latin-1") or connection["path"]
+    return begin(values, connection.get("method", ""), path, routes)
 
 
 def _watch_response(request: Request, send: Application) -> Application:

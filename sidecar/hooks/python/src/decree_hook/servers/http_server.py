@@ -9,7 +9,7 @@ import sys
 
 from ..context import Scope, current, note_failure
 from ..patching import replaces
-from . import DRAIN_SIZE, HEADER, Blocked, Reply, begin, finish
+from . import DRAIN_SIZE, HEADER, ROUTES_HEADER, Blocked, Reply, begin, finish
 from .holding import hold_thread
 
 TYPE_CHECKING = False
@@ -90,7 +90,10 @@ def patch_http_server(module: Any) -> None:
         values = self.headers.get_all(HEADER, ())
         if values:
             del self.headers[HEADER]
-        request = begin(map(str, values), self.command, self.path)
+        routes = [str(value) for value in self.headers.get_all(ROUTES_HEADER, ())]
+        if routes:
+            del self.headers[ROUTES_HEADER]
+        request = begin(map(str, values), self.command, self.path, routes)
         if isinstance(request, Blocked):
             request = hold_thread(request)
         if isinstance(request, Reply):

@@ -15,8 +15,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any
 
-# The key in the WSGI environment under which gunicorn's patch passes the header's values.
+# The keys in the WSGI environment under which gunicorn's patch passes the headers' values.
 _VALUES = "decree.hook"
+_ROUTES = "decree.routes"
 # The key of a list in which gunicorn's patch receives the handler that the request started.
 _STARTED = "decree.started"
 
@@ -88,8 +89,8 @@ def _reply(reply: Reply, environ: dict[str, Any], start_response: Callable[..., 
 
 
 class _Application:
-    def __init__(self, application: Callable[..., Any], key: str) -> None:
-        self._application, self._key = application, key
+    def __init__(self, application: Callable[..., Any], key: str, routes_key: str) -> None:
+        self._application, self._key, self._routes_key = application, key, routes_key
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._application, name)
@@ -97,7 +98,9 @@ class _Application:
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Any:
         value = environ.pop(self._key, None)
         started = environ.pop(_STARTED, None)
-        request = begin((value,), environ["REQUEST_METHOD"], environ["PATH_INFO"]) if value else Request()
+        routes = environ.pop(self._routes_key, None)
+        path = environ.get("RAW_URI") or environ.get("REQUEST_URI") or environ["PATH_INFO"]
+        request = begin((value,), environ["REQUEST_METHOD"], path, [routes] if routes else []) if value else Request()
         if isinstance(request, Blocked):
             request = hold_thread(request)
         if isinstance(request, Reply):
@@ -136,15 +139,19 @@ def patch_waitress(module: Any) -> None:
     @replaces(module.BaseWSGIServer, "__init__")
     def init(self: Any, *args: Any, **kwargs: Any) -> None:
         real_init(self, *args, **kwargs)
-        self.application = _Application(self.application, "HTTP_DECREE_HOOK")
+        self.application = _Application(self.application, "HTTP_DECREE_HOOK", "HTTP_DECREE_HOOK_ROUTES")
 
 
-def _take_header(request: Any) -> None:
-    """Moves the header from gunicorn's request, which its hooks and access log see, to an attribute."""
+def _take_headers(request: Any) -> None:
+    """Moves the headers from gunicorn's request, which its hooks and access log see, to attributes."""
     values = [value for name, value in request.headers if name == "DECREE-HOOK"]
     if values:
         request.headers = [header for header in request.headers if header[0] != "DECREE-HOOK"]
         request._decree_value = ",".join(values)
+    routes = [value for name, value in request.headers if name == "DECREE-HOOK-ROUTES"]
+    if routes:
+        request.headers = [header for header in request.headers if header[0] != "DECREE-HOOK-ROUTES"]
+        request._decree_routes = routes[-1]
 
 
 def patch_gunicorn_environ(module: Any) -> None:
@@ -158,6 +165,7 @@ def patch_gunicorn_environ(module: Any) -> None:
         response, environ = real_create(req, *args, **kwargs)
         if value is not None:
             environ[_VALUES] = value
+            environ[_ROUTES] = vars(req).pop("_decree_routes", None)
             environ[_STARTED] = req._decree_started = []
         return response, environ
 
@@ -172,9 +180,9 @@ def patch_gunicorn_worker(module: Any) -> None:
 
     @replaces(worker, "handle_request")
     def handle_request(self: Any, *args: Any, **kwargs: Any) -> Any:
-        _take_header(args[position])
+        _take_headers(args[position])
         if type(self.wsgi) is not _Application:
-            self.wsgi = _Application(self.wsgi, _VALUES)
+            self.wsgi = _Application(self.wsgi, _VALUES, _ROUTES)
         try:
             return real_handle(self, *args, **kwargs)
         finally:
