@@ -60,7 +60,7 @@ def with_urllib3(*urls, headers=()):
 
         def post(url):
             response = pool.request("POST", url, body=BODY, headers=dict(headers), timeout=TIMEOUT, retries=1)
-            return urllib.parse.urljoin(url, response.url)
+            return urllib.parse.urljoin(url, response.geturl())
 
         return each(urls, post)
 

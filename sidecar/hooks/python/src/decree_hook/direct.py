@@ -30,7 +30,8 @@ _EXPORTERS = (
     "langsmith.async_client.", "langsmith.client.", "logfire._internal.exporters.", "logging.",
     "newrelic.common.agent_http.", "opentelemetry.exporter.", "opentelemetry.sdk._logs._internal.export.",
     "opentelemetry.sdk._shared_internal.", "opentelemetry.sdk.metrics._internal.export.",
-    "opentelemetry.sdk.trace.export.", "posthog.consumer.", "posthog.request.", "prometheus_client.exposition.",
+    "opentelemetry.sdk.trace.export.", "posthog._async_request.", "posthog.capture_send.", "posthog.consumer.",
+    "posthog.metrics_capture.", "posthog.request.", "posthog.tracing._transport.", "prometheus_client.exposition.",
     "sentry_sdk.transport.", "sentry_sdk.worker.", "statsd.",
 )  # fmt: skip
 # These connect in the caller's thread, sometimes before there is a request.

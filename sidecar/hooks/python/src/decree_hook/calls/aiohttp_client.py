@@ -23,6 +23,7 @@ class _NoFlowControl:
     """The protocol of a reader that is fed only on demand."""
 
     connected = True
+    _reading_paused = False
 
     def pause_reading(self, *args: object, **options: object) -> None:
         pass

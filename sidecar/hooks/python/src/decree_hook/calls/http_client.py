@@ -122,13 +122,12 @@ def patch_http_client(module: Any) -> None:
 
     @replaces(cls, "getresponse")
     def getresponse(self: Any, *args: Any, **kwargs: Any) -> Any:
-        try:
-            response = real_getresponse(self, *args, **kwargs)
-        finally:
-            own_socket = vars(self).pop("_decree_socket", None)
-            if own_socket is not None and own_socket is self.sock:
-                self.sock = None
-                own_socket.close()  # The response's file keeps it open.
+        # After an error, the socket stays until the caller closes the connection. urllib3 1.26 calls this twice.
+        response = real_getresponse(self, *args, **kwargs)
+        own_socket = vars(self).pop("_decree_socket", None)
+        if own_socket is not None and own_socket is self.sock:
+            self.sock = None
+            own_socket.close()  # The response's file keeps it open.
         if vars(self).pop("_decree_accepts_stream", False) and response.chunked and response.fp is not None:
             kind = response.headers.get(streams.HEADER)
             if streams.is_stream(kind):
