@@ -8,7 +8,10 @@ const { subscribe } = require('node:diagnostics_channel');
 const { Agent, ClientRequest } = require('node:http');
 const { isOwnClass } = require('./addresses.cjs');
 const { patch, superOf } = require('./patch.cjs');
+const { hasHeader, headerList } = require('./targets.cjs');
 const { currentContext } = require('./tracking.cjs');
+
+/** @typedef {import('./targets.cjs').Target} Target */
 
 const HEADER_NAME = 'decree-command';
 const HEADER_LINES = new RegExp(`(?<=^|\n)${HEADER_NAME}:.*\r\n`, 'gi');
@@ -69,12 +72,12 @@ function hookClientRequests() {
   };
 
   prototype._storeHeader = function _storeHeader(/** @type {string} */ firstLine, /** @type {any} */ headers) {
-    const isForSidecar = isLocal(this) && needsMark(String(this.path), headers);
-    const mark = isForSidecar ? marks.get(this) ?? currentMark() : ownReadMark(this, headers);
+    const isMarked = isLocal(this) && needsMark(String(this.path), headers);
+    const mark = isMarked ? marks.get(this) ?? currentMark() : ownReadMark(this, headers);
     if (mark !== undefined) {
       // An object is the request's own table of headers, which `setHeader` updates.
       if (headers && !Array.isArray(headers)) this.setHeader(HEADER_NAME, mark);
-      else headers = markList(flatList(headers ?? []), mark);
+      else headers = markList(headerList(headers), mark);
     }
     return parent._storeHeader.call(this, firstLine, headers);
   };
@@ -100,7 +103,8 @@ function ownReadMark(request, headers) {
 /** @param {any} headers A list, or a table with lowercase keys. */
 function hostHeader(headers) {
   if (!Array.isArray(headers)) return String(headers?.host?.[1]);
-  return String(flatList(headers).find((_, index, list) => index % 2 === 1 && String(list[index - 1]).toLowerCase() === 'host'));
+  const list = headerList(headers);
+  return String(list.find((_, index) => index % 2 === 1 && String(list[index - 1]).toLowerCase() === 'host'));
 }
 
 /** @param {any} request A `ClientRequest`. */
@@ -116,12 +120,7 @@ function needsMark(path, headers) {
   if (isUpstreamPath(path) || BARRIER_PATH.test(path)) return true;
   if (typeof headers === 'string') return `\n${headers}`.toLowerCase().includes(`\n${READ_HEADER}:`);
   if (!Array.isArray(headers)) return headers?.[READ_HEADER] !== undefined;
-  return flatList(headers).some((name, index) => index % 2 === 0 && String(name).toLowerCase() === READ_HEADER);
-}
-
-/** @param {unknown[]} headers Pairs, or alternating names and values. */
-function flatList(headers) {
-  return Array.isArray(headers[0]) ? headers.flat() : headers;
+  return hasHeader(headers, READ_HEADER);
 }
 
 /** @param {string} path */
@@ -181,14 +180,18 @@ function markText(headers, mark) {
   return `${headers.replace(HEADER_LINES, '')}${HEADER_NAME}: ${mark}\r\n`;
 }
 
-/** @param {any} resource The first argument of `fetch`. */
-function isUpstreamUrl(resource) {
-  try {
-    const { origin, pathname } = new URL(resource?.url ?? resource);
-    return LOOPBACK_ORIGIN.test(origin) && isUpstreamPath(pathname);
-  } catch {
-    return false; // `fetch` reports it.
-  }
+/** @param {Target} target */
+function isUpstreamCall({ scheme, host, path }) {
+  return scheme === 'http' && LOOPBACK_HOST.test(host) && isUpstreamPath(path);
 }
 
-module.exports = { hookCalls, isUpstreamPath, isUpstreamUrl };
+/**
+ * Returns whether a request's URL alone shows that it is for the sidecar.
+ *
+ * @param {Target} target
+ */
+function isForSidecar({ scheme, host, path }) {
+  return scheme === 'http' && LOOPBACK_HOST.test(host) && needsMark(path, undefined);
+}
+
+module.exports = { currentMark, hookCalls, isForSidecar, isUpstreamCall, isUpstreamPath };

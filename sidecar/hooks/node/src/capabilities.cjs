@@ -31,6 +31,10 @@ const FIRST_GENERATOR = {
   handlerCalls: 6,
   /** A draw through Next.js's wrappers belongs to the function that calls them. */
   nextWrappers: 6,
+  /** A request for a URL under an upstream's prefix goes to the sidecar. */
+  routedCalls: 7,
+  /** `fetch` accepts a recorded response as a stream, and each read returns one event or line. */
+  streamedCalls: 7,
 };
 
 /** @typedef {keyof typeof FIRST_GENERATOR} Capability */

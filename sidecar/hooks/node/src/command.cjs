@@ -50,6 +50,14 @@ class Command {
   gracePeriod;
   /** Whether an ES module was loaded during the command, and so might be evaluated in its context. */
   mayImport = false;
+  /** The request's method and path, for reports. */
+  route = '';
+  /**
+   * The URLs that the command reaches through the sidecar.
+   *
+   * @type {import('./routing.cjs').Routes | undefined}
+   */
+  routes;
   #version;
   #logTime;
   #orderedUuids = 0n;
@@ -117,6 +125,11 @@ class Context {
    */
   branch(name) {
     return new Context(this.clock, this.generator.branch(name));
+  }
+
+  /** Returns a context with the same clock and random values, by which the hook can recognize the work of one call. */
+  copy() {
+    return new Context(this.clock, this.generator);
   }
 }
 

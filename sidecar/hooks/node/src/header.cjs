@@ -30,6 +30,7 @@ const READ_FOR_THIS_PROCESS = `process ${THIS_PROCESS}`;
  * @property {number} time
  * @property {Buffer} entropy
  * @property {Conditions | undefined} conditions
+ * @property {string} [routes] The value of the request's `decree-hook-routes` header.
  */
 
 /** @typedef {CommandInstruction | { kind: 'probe', process: string | undefined } | { kind: 'misdirected' }} Instruction */

@@ -6,9 +6,11 @@ const { hookBranches } = require('./branches.cjs');
 const { hookCalls } = require('./calls.cjs');
 const { hookClock } = require('./clock.cjs');
 const { hookCrypto } = require('./crypto.cjs');
+const { hookDirectCalls } = require('./direct-calls.cjs');
 const { hookLoaders } = require('./loaders.cjs');
 const { hookMathRandom } = require('./math.cjs');
 const { hookMonotonicClock } = require('./monotonic.cjs');
+const { hookNodeHttp } = require('./node-http.cjs');
 const { keepOptions } = require('./options.cjs');
 const { hookReplies } = require('./replies.cjs');
 const { hookResults } = require('./results.cjs');
@@ -16,8 +18,11 @@ const { exposeRuntime } = require('./runtime.cjs');
 const { hookServers } = require('./server.cjs');
 const { hookSockets } = require('./sockets.cjs');
 const { hookBuiltinSqlite } = require('./sql-drivers.cjs');
+const { hookStreams } = require('./streams.cjs');
 const { hookTimers } = require('./timers.cjs');
+const { hookUndici } = require('./undici.cjs');
 const { hookVmContexts } = require('./vm.cjs');
+const { hookWrites } = require('./writes.cjs');
 
 /** @param {string} token */
 function install(token) {
@@ -32,8 +37,13 @@ function install(token) {
   hookVmContexts();
   hookSockets();
   hookCalls();
+  hookNodeHttp();
+  hookUndici();
+  hookDirectCalls();
+  hookStreams();
   hookReplies();
   hookResults();
+  hookWrites();
   hookBuiltinSqlite();
   hookLoaders();
   syncBuiltinESMExports();

@@ -6,7 +6,7 @@
  * `util.promisify.custom`.
  *
  * @param {any} owner
- * @param {string} name
+ * @param {string | symbol} name
  * @param {(original: any) => (this: any, ...args: any[]) => unknown} wrap
  */
 function patch(owner, name, wrap) {

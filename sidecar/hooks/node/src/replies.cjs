@@ -3,6 +3,7 @@
 
 const { subscribe } = require('node:diagnostics_channel');
 const { isUpstreamPath } = require('./calls.cjs');
+const { sentPath } = require('./node-http.cjs');
 const { realTime } = require('./operations.cjs');
 const { currentWork } = require('./work.cjs');
 
@@ -114,7 +115,7 @@ function followClientRequest({ request }) {
   if (work === undefined) return;
   const reply = new Reply(request);
   work.addOperation({
-    isUpstreamCall: isUpstreamPath(request.path),
+    isUpstreamCall: isUpstreamPath(sentPath(request)),
     isPending() {
       if (request.res) reply.limit(REPLY_LIMIT_MS);
       return !request.res?.complete && reply.isPending();

@@ -34,13 +34,24 @@ function report(kind, message) {
   if (previous === undefined) warn(message);
   else if (realTime() - previous < REPEAT_INTERVAL_MS) return;
   reportedAt.set(kind, realTime());
-  const file = path.join(__dirname, '../status', `warning-${kind}`);
+  writeStatus(`warning-${kind}`, message);
+}
+
+/**
+ * Writes a file for the sidecar, which may run as another user.
+ *
+ * @param {string} name
+ * @param {string} text
+ * @param {'w' | 'a'} flag
+ */
+function writeStatus(name, text, flag = 'w') {
+  const file = path.join(__dirname, '../status', name);
   try {
-    writeFileSync(file, message);
+    writeFileSync(file, text, { flag });
     chmodSync(file, 0o644);
   } catch {
     // Another user's process may own the file.
   }
 }
 
-module.exports = { report, warn };
+module.exports = { REPEAT_INTERVAL_MS, report, warn, writeStatus };

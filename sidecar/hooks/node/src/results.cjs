@@ -5,16 +5,19 @@ const { AsyncResource } = require('node:async_hooks');
 const crypto = require('node:crypto');
 const fs = require('node:fs');
 const zlib = require('node:zlib');
-const { isUpstreamUrl } = require('./calls.cjs');
+const { isUpstreamCall } = require('./calls.cjs');
 const { patch } = require('./patch.cjs');
-const { Sequencer } = require('./sequencer.cjs');
+const { findRoute } = require('./routing.cjs');
+const { CALL_HOLD_LIMIT_MS, JOB_HOLD_LIMIT_MS, Sequencer } = require('./sequencer.cjs');
+const { StreamableCall } = require('./streams.cjs');
+const { fetchTarget } = require('./targets.cjs');
 const { currentContext, inheritedContext } = require('./tracking.cjs');
 
-/** How long a result waits for an earlier job, which may in turn be waiting for that result. */
-const JOB_HOLD_LIMIT_MS = 5_000;
-/** The same for an earlier call, which is slow when it is made and immediate in a replay. */
-const CALL_HOLD_LIMIT_MS = 120_000;
+/** @typedef {import('./command.cjs').Command} Command */
+
 const MAX_RECORDED_BYTES = 4 * 2 ** 20;
+/** The constructor of a response refuses a higher one. */
+const MAX_STATUS = 599;
 
 function hookResults() {
   // None of these may call another, whose result would wait for its own. `fs.appendFile` calls `fs.writeFile`.
@@ -90,13 +93,23 @@ function isStream(value) {
 function orderFetch() {
   patch(globalThis, 'fetch', (fetch) => function (...args) {
     const [resource, options] = args;
-    const call = fetch.apply(this, args);
+    const context = currentContext();
     const sequencer = currentSequencer();
-    if (sequencer === undefined || !isUpstreamUrl(resource) || isStream(options?.body)) return call;
+    if (context === undefined || sequencer === undefined || !callsUpstream(resource) || isStream(options?.body)) {
+      return fetch.apply(this, args);
+    }
+    const { command } = context;
+    const givenSignal = options?.signal ?? resource.signal;
+    const signal = givenSignal instanceof AbortSignal ? givenSignal : undefined;
+    const streamable = command.isInLog && command.has('streamedCalls') ? new StreamableCall(context, sequencer) : undefined;
+    /** @type {Promise<Response>} */
+    const call = streamable?.start(() => fetch.apply(this, args)) ?? fetch.apply(this, args);
     const ticket = { name: 'a call to an upstream', holdLimit: CALL_HOLD_LIMIT_MS };
-    const result = inOrder(sequencer, ticket, call.then(withBufferedBody));
-    const signal = options?.signal ?? resource.signal;
-    if (!(signal instanceof AbortSignal)) return result;
+    const result = inOrder(sequencer, ticket, call.then((response) => {
+      if (!streamable?.isStreamed || response.body === null) return withBufferedBody(response, command);
+      return withBody(response, streamable.body(response.body, signal), command);
+    }));
+    if (signal === undefined) return result;
     const withdraw = () => sequencer.withdraw(ticket);
     if (signal.aborted) withdraw();
     signal.addEventListener('abort', withdraw);
@@ -104,22 +117,51 @@ function orderFetch() {
   });
 }
 
+/** @param {unknown} resource The first argument of `fetch`. */
+function callsUpstream(resource) {
+  const target = fetchTarget(resource);
+  return target !== undefined && (isUpstreamCall(target) || findRoute(target) !== undefined);
+}
+
 /**
- * Reads the body first, so that the caller does not wait for the network again. A recorded response has a known length.
- * A stream from an upstream without `record` must not be buffered.
+ * Reads the body first, so that the caller does not wait for the network again. A recorded response has a known length,
+ * unless it is streamed. A stream from an upstream without `record` must not be buffered.
  *
  * @param {Response} response
+ * @param {Command} command
  */
-async function withBufferedBody(response) {
+async function withBufferedBody(response, command) {
   const length = Number(response.headers.get('content-length') ?? Infinity);
-  // The constructor refuses a higher status.
-  if (response.body === null || length > MAX_RECORDED_BYTES || response.status > 599) return response;
+  if (response.body === null || length > MAX_RECORDED_BYTES || response.status > MAX_STATUS) return response;
+  return withBody(response, await response.arrayBuffer(), command);
+}
+
+/**
+ * @param {Response} response
+ * @param {ArrayBuffer | ReadableStream} body
+ * @param {Command} command
+ */
+function withBody(response, body, command) {
+  const { headers, status, statusText } = response;
   // Some servers replace the global class. In some releases, collecting a `clone` cancels the original's body.
-  const buffered = Reflect.construct(response.constructor, [await response.arrayBuffer(), response]);
-  for (const name of /** @type {const} */ (['redirected', 'type', 'url'])) {
-    Object.defineProperty(buffered, name, { value: response[name], configurable: true });
+  const copy = Reflect.construct(response.constructor, [body, { headers, status: Math.min(status, MAX_STATUS), statusText }]);
+  return describeAs(response, copy, command.has('routedCalls'));
+}
+
+/**
+ * Gives a response the properties of another one that its constructor cannot set.
+ *
+ * @param {Response} original
+ * @param {Response} copy
+ * @param {boolean} includesClones
+ */
+function describeAs(original, copy, includesClones) {
+  for (const name of /** @type {const} */ (['redirected', 'status', 'type', 'url'])) {
+    Object.defineProperty(copy, name, { value: original[name], configurable: true });
   }
-  return buffered;
+  if (!includesClones) return copy;
+  const clone = () => describeAs(original, Object.getPrototypeOf(copy).clone.call(copy), true);
+  return Object.defineProperty(copy, 'clone', { value: clone, writable: true, configurable: true });
 }
 
 /**

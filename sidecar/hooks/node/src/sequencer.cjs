@@ -7,6 +7,11 @@
 const { clearTimeout, setImmediate, setTimeout } = require('node:timers');
 const { warn } = require('./report.cjs');
 
+/** How long a result waits for an earlier job, which may in turn be waiting for that result. */
+const JOB_HOLD_LIMIT_MS = 5_000;
+/** The same for an earlier call, which is slow when it is made and immediate in a replay. */
+const CALL_HOLD_LIMIT_MS = 120_000;
+
 /**
  * The place of one job or call in the order.
  *
@@ -111,4 +116,4 @@ class Sequencer {
   }
 }
 
-module.exports = { Sequencer };
+module.exports = { CALL_HOLD_LIMIT_MS, JOB_HOLD_LIMIT_MS, Sequencer };

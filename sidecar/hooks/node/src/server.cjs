@@ -12,6 +12,7 @@ const { endStartup } = require('./math.cjs');
 const { alignMonotonicClock } = require('./monotonic.cjs');
 const { patch, superOf } = require('./patch.cjs');
 const { TRACKED, emitWithResults } = require('./routes.cjs');
+const { ROUTES_HEADER, parseRoutes } = require('./routing.cjs');
 const { coverConnections } = require('./sql-connections.cjs');
 const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
 const { noteFailure } = require('./work.cjs');
@@ -70,7 +71,7 @@ function hookUncaughtErrors() {
 }
 
 /**
- * Removes the header when the parser hands over the raw lines, from which Node.js derives every other view.
+ * Removes the sidecar's headers when the parser hands over the raw lines, from which Node.js derives every other view.
  *
  * @param {Buffer} token
  */
@@ -81,19 +82,35 @@ function hookHeaderParsing(token) {
     /** @type {import('./header.cjs').Instruction | undefined} */
     let instruction;
     let isMisdirected = false;
+    /** @type {string | undefined} */
+    let routes;
     for (let index = lines.length - 2; index >= 0; index -= 2) {
       const name = lines[index];
-      if (name.length !== HEADER_NAME.length || name.toLowerCase() !== HEADER_NAME) continue;
-      instruction ??= parseHeader(lines[index + 1], token);
-      isMisdirected ||= namesOtherProcess(lines[index + 1]);
+      if (isNamed(name, HEADER_NAME)) {
+        instruction ??= parseHeader(lines[index + 1], token);
+        isMisdirected ||= namesOtherProcess(lines[index + 1]);
+      } else if (isNamed(name, ROUTES_HEADER)) {
+        routes ??= lines[index + 1];
+      } else {
+        continue;
+      }
       lines.splice(index, 2);
       if (index < count) count -= 2;
     }
+    if (instruction?.kind === 'command') instruction.routes = routes;
     // This value needs no token, so it must not override one that has it.
     if (isMisdirected) instruction ??= { kind: 'misdirected' };
     this[EXCHANGE] = instruction === undefined ? ORDINARY : new Exchange(instruction);
     return addHeaderLines.call(this, lines, count);
   });
+}
+
+/**
+ * @param {string} name
+ * @param {string} lowercase
+ */
+function isNamed(name, lowercase) {
+  return name.length === lowercase.length && name.toLowerCase() === lowercase;
 }
 
 /**
@@ -191,10 +208,12 @@ function receiveCommand(instruction, server, emit, args) {
  * @param {Function} emit
  * @param {any[]} args
  */
-function startCommand({ version, position, time, entropy }, work, server, emit, args) {
+function startCommand({ version, position, time, entropy, routes }, work, server, emit, args) {
   const [, request, response] = args;
   const command = beginCommand(version, position, time, entropy);
   command.work = work;
+  command.route = `${request.method} ${request.url.split('?', 1)[0]}`;
+  if (routes !== undefined && command.isInLog && command.has('routedCalls')) command.routes = parseRoutes(routes);
   work?.start(response);
   request[EXCHANGE].command = command;
   if (work !== undefined && response.socket === null) watchQueuedResponse(request.socket, response, work);

@@ -1,0 +1,159 @@
+// Routes the requests of every copy of undici, including the one behind `fetch`, and reports the direct ones.
+//
+// Every dispatcher, such as an agent, a pool or a proxy agent, passes its requests on to a `Client`, which has one
+// connection. A routed request is handed to a new client for the sidecar instead, before the first one connects.
+'use strict';
+
+const { subscribe } = require('node:diagnostics_channel');
+const EventEmitter = require('node:events');
+const { directRequest, isUnixSocket, whileConnecting } = require('./direct-calls.cjs');
+const { patch } = require('./patch.cjs');
+const { findDetour } = require('./routing.cjs');
+const { originOf, parseTarget } = require('./targets.cjs');
+
+/** An error message in the source of each proxy agent's class. Unlike the class's name, it survives minifying. */
+const PROXY_AGENT = /Proxy \S+ is mandatory/;
+/** The sidecar limits a call by the upstream's timeout, which may be longer than undici's. */
+const SIDECAR_OPTIONS = { bodyTimeout: 0, headersTimeout: 0 };
+
+/** @type {WeakSet<object>} */
+const coveredPrototypes = new WeakSet();
+/**
+ * The origin of each client that has had a request.
+ *
+ * @type {WeakMap<object, string>}
+ */
+const origins = new WeakMap();
+/**
+ * The dispatchers that a proxy agent has created. It does that while it dispatches a request.
+ *
+ * @type {WeakSet<object>}
+ */
+const proxied = new WeakSet();
+let isInProxyAgent = false;
+/**
+ * For each direct request that has not been sent yet, the function that reports it.
+ *
+ * @type {WeakMap<object, (() => void) | undefined>}
+ */
+const reports = new WeakMap();
+
+function hookUndici() {
+  // Node.js does not export its copy, and a bundle hides others. But every dispatcher is an event emitter.
+  patch(EventEmitter, 'init', (init) => function (options) {
+    if ('dispatch' in this) coverDispatcher(this);
+    return init.call(this, options);
+  });
+
+  // Any origin may lead to a Unix socket, so a report waits for the connection.
+  subscribe('undici:request:create', (/** @type {any} */ { request }) => {
+    const target = targetOf(String(request.origin), request.path);
+    reports.set(request, target && directRequest(request.method, target));
+  });
+  subscribe('undici:client:sendHeaders', (/** @type {any} */ { request, socket }) => settle(request, isUnixSocket(socket)));
+  // Some releases do not publish the previous message for HTTP/2.
+  subscribe('undici:request:headers', (/** @type {any} */ { request }) => settle(request, false));
+  subscribe('undici:request:error', (/** @type {any} */ { request, error }) => {
+    settle(request, error?.syscall === 'connect' && error.port === undefined);
+  });
+}
+
+/**
+ * @param {object} request
+ * @param {boolean} usesUnixSocket
+ */
+function settle(request, usesUnixSocket) {
+  if (!usesUnixSocket) reports.get(request)?.();
+  reports.delete(request);
+}
+
+/**
+ * @param {string} origin
+ * @param {unknown} path The whole URL in a request for a proxy, and an authority in a `CONNECT`.
+ */
+function targetOf(origin, path) {
+  const target = parseTarget(origin);
+  return parseTarget(String(path)) ?? (target && { ...target, path: String(path) });
+}
+
+/** @param {object} dispatcher It is still being constructed. */
+function coverDispatcher(dispatcher) {
+  if (isInProxyAgent) proxied.add(dispatcher);
+  let prototype = Object.getPrototypeOf(dispatcher);
+  while (prototype !== null && !coveredPrototypes.has(prototype)) {
+    coveredPrototypes.add(prototype);
+    if (Object.hasOwn(prototype, 'pipelining')) coverClientClass(prototype);
+    else if (PROXY_AGENT.test(String(prototype.constructor))) coverProxyAgentClass(prototype);
+    prototype = Object.getPrototypeOf(prototype);
+  }
+}
+
+/** @param {object} prototype */
+function coverProxyAgentClass(prototype) {
+  patch(prototype, 'dispatch', (dispatch) => function (...args) {
+    const wasInProxyAgent = isInProxyAgent;
+    isInProxyAgent = true;
+    try {
+      return Reflect.apply(dispatch, this, args);
+    } finally {
+      isInProxyAgent = wasInProxyAgent;
+    }
+  });
+}
+
+/** @param {any} prototype */
+function coverClientClass(prototype) {
+  const key = findSymbol(prototype, 'dispatch');
+  if (key === undefined) return;
+  const Client = prototype.constructor;
+
+  patch(prototype, key, (dispatch) => function (options, handler) {
+    const origin = origins.get(this) ?? coverClient(this);
+    const target = options.upgrade || options.method === 'CONNECT' ? undefined : targetOf(origin, options.path);
+    const detour = target && findDetour(target, () => proxied.has(this) || target.path !== options.path);
+    if (detour === undefined) return dispatch.call(this, options, handler);
+
+    const client = new Client(originOf(detour.target), SIDECAR_OPTIONS);
+    coverClient(client);
+    const changes = { origin: originOf(detour.target), path: detour.target.path, headers: detour.headers(options.headers) };
+    dispatch.call(client, { ...options, ...changes }, handler);
+    // This waits for the response.
+    client.close(() => {});
+    // The application's client is not busy.
+    return true;
+  });
+}
+
+/**
+ * Keeps a client's connections from being reported besides its requests, and returns its origin.
+ *
+ * @param {any} client
+ */
+function coverClient(client) {
+  const urlKey = findSymbol(client, 'url');
+  const origin = String(urlKey && client[urlKey].origin);
+  origins.set(client, origin);
+  const connectorKey = findSymbol(client, 'connector');
+  if (connectorKey === undefined) return origin;
+
+  patch(client, connectorKey, (connect) => function (options, callback) {
+    let isConnecting = true;
+    return whileConnecting(() => isConnecting, () => connect.call(this, options, (/** @type {unknown[]} */ ...results) => {
+      isConnecting = false;
+      return callback(...results);
+    }));
+  });
+  return origin;
+}
+
+/**
+ * undici keeps its state and its inner methods under symbols that it does not export.
+ *
+ * @param {object} owner
+ * @param {string} description
+ */
+function findSymbol(owner, description) {
+  return Object.getOwnPropertySymbols(owner).find((symbol) => symbol.description === description);
+}
+
+module.exports = { hookUndici };
