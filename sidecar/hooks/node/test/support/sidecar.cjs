@@ -38,4 +38,26 @@ async function startSidecar(test, { listen = { host: '127.0.0.1', port: 0 }, slo
   return { calls, origin: `http://127.0.0.1:${server.address().port}`, marks: () => calls.splice(0).map(({ mark }) => mark) };
 }
 
-module.exports = { startSidecar };
+/**
+ * Starts a server on the loopback interface. The caller closes it with `stop`.
+ *
+ * @param {import('node:net').Server} server
+ */
+async function listen(server) {
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { port } = server.address();
+  return { port, address: `127.0.0.1:${port}`, stop: () => server.close().closeAllConnections?.() };
+}
+
+/** Runs in a replica. It makes every name resolve to the loopback interface, and lists the names in `shared.lookups`. */
+function resolveLocally({ shared }) {
+  const dns = require('node:dns');
+  const { lookup } = dns;
+  shared.lookups = [];
+  dns.lookup = (host, ...rest) => {
+    if (host !== '127.0.0.1') shared.lookups.push(host);
+    return lookup('127.0.0.1', ...rest);
+  };
+}
+
+module.exports = { listen, resolveLocally, startSidecar };
