@@ -7,7 +7,7 @@
 | `POST /await-next` | Responds, and adds one once a later `POST /bookings` has arrived |
 | `GET /bookings` | Lists them |
 | `GET /open` | Marks the first one as seen, although it is a read |
-| `GET /recycle` | Ends the worker process |
+| `GET /recycle` | Stops accepting, responds, and ends the worker process after its last handler |
 
 `WORKERS` sets the number of worker processes. With `SEED`, the first start adds a booking with a random name.
 """
@@ -47,9 +47,9 @@ class Bookings(BaseHTTPRequestHandler):
     def do_GET(self):
         if self.path == "/open":
             run("update bookings set seen = 1 where id = 1")
-        self.reply()
         if self.path == "/recycle":
-            os._exit(0)
+            server.shutdown()
+        self.reply()
 
     def do_POST(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -79,4 +79,8 @@ run("pragma synchronous = off")
 run("create table if not exists bookings (id integer primary key, name text, seen integer default 0)")
 if "SEED" in os.environ and not run("select * from bookings"):
     book(os.urandom(8).hex())
-server.serve_forever()
+server.serve_forever(0.05)
+for thread in threading.enumerate():
+    if "process_request" in thread.name:
+        thread.join(10)
+os._exit(0)
