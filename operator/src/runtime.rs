@@ -192,7 +192,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     tasks.spawn(manage_peer_ca(client.clone(), certs.clone(), leadership.clone(), ca_sender, stop.clone()));
     let issuer = Issuer::new(Arc::new(ApiTokenReviewer::new(client.clone())), authority, metrics.clone());
     let (served, serving) = oneshot::channel();
-    let manager = WebhookCertManager::new(client.clone(), certs, leadership, gate);
+    let manager = WebhookCertManager::new(client.clone(), certs, leadership, gate)
+        .with_gauge(metrics.webhook_trusted.clone());
     tasks.spawn(manage_webhook_certs(manager, served, stop.clone()));
     let sidecar = webhook_config.sidecar(sidecar_image);
     let routes = webhook::admission_routes(sidecar, client, engines, metrics).merge(issuer.routes());

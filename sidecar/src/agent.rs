@@ -349,6 +349,7 @@ impl Agent {
         troubles.extend(self.0.features.writes_stopped());
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
             troubles.extend(self.0.features.traffic.trouble(&rules));
+            troubles.extend(self.0.features.traffic.token_keys_trouble());
             troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));
         }
         troubles.extend(self.engine().and_then(|engine| engine.proposer.overload_warning()));

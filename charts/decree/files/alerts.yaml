@@ -15,8 +15,8 @@ groups:
     expr: |-
       max by (engine, reason) (
         (
-          (decree_trouble{reason=~"AgentOverdue|AgentSuspect|ApplicationNotProcessing|ApplicationOverdue|ApplicationStateUnknown|ApplicationUnhealthy|ApplicationUnreachable|ApplicationUsesTls|ApplyFailed|CredentialsUnusable|CutOffFromLeader|DiskStalled|EventsStalled|EvictionCalledFor|FetchFailed|GenesisUnreadable|GroupInUse|GroupMissing|GroupNotBound|GroupNotReady|HookNotLoaded|IdentityUnusable|ImportConflict|ImportFailed|IngestStalled|InsufficientBrokers|InvalidSpec|KafkaError|KafkaMissing|KafkaRefuses|KafkaUnauthenticated|KafkaUnauthorized|KafkaUnreachable|Lagging|LeaderUnreachable|LogForeign|LogLost|LogMissing|LogRefused|LogReplaced|LogUnreachable|MembersUnreadable|NoMembers|OtherHistory|PublishedUnread|PublishStalled|PulsarRefuses|PulsarTopicInvalid|PulsarUnauthorized|PulsarUnreachable|SecretConflict|SecretInvalid|SecretMissing|ServiceConflict|SettingsUnreadable|SeveralHistories|SeveralWorkers|SkipPending|StartedEarly|StatusFailed|StepRefused|TimedOut|TopicChanging|TopicConflict|TopicIdMissing|TotalsStalled|UnexpectedImport|UntrustedCertificate|UpstreamUnavailable|VersionBehind|VolumeUnusable|Withheld"} and decree_trouble offset 5m)
-          or (decree_operator_reason{group="NotServing", ready="true", reason!~"AgentHalted|AgentsNotReady|AppendUnknown|BacklogFull|CrdMissing|EventsRefused|FailedCreate|Halted|LoopStopped|MeshBlocksRestore|NoLeader|NoStatus|OperatorMissing|OperatorNotReady|OperatorStopped|Overloaded|Poisoned|QueueFull|QuorumLost|RedisUnavailable|Stalled|Subscriptions|UnknownControl|VolumeFull"} and decree_operator_reason offset 5m)
+          (decree_trouble{reason=~"AgentOverdue|AgentSuspect|ApplicationNotProcessing|ApplicationOverdue|ApplicationStateUnknown|ApplicationUnhealthy|ApplicationUnreachable|ApplicationUsesTls|ApplyFailed|CredentialsUnusable|CutOffFromLeader|DiskStalled|EventsStalled|EvictionCalledFor|FetchFailed|GenesisUnreadable|GroupInUse|GroupMissing|GroupNotBound|GroupNotReady|HookNotLoaded|IdentityUnusable|ImportConflict|ImportFailed|IngestStalled|InsufficientBrokers|InvalidSpec|KafkaError|KafkaMissing|KafkaRefuses|KafkaUnauthenticated|KafkaUnauthorized|KafkaUnreachable|Lagging|LeaderUnreachable|LogForeign|LogLost|LogMissing|LogRefused|LogReplaced|LogUnreachable|MembersUnreadable|NoAgents|NoMembers|NotHeard|OtherHistory|PublishedUnread|PublishStalled|PulsarRefuses|PulsarTopicInvalid|PulsarUnauthorized|PulsarUnreachable|SecretConflict|SecretInvalid|SecretMissing|ServiceConflict|SettingsUnreadable|SeveralHistories|SeveralWorkers|SkipPending|StartedEarly|StatusFailed|StepRefused|TimedOut|TokenKeysMissing|TokenKeysUnusable|TooLarge|TopicChanging|TopicConflict|TopicIdMissing|TotalsStalled|UnexpectedImport|UntrustedCertificate|UpstreamUnavailable|VersionBehind|VolumeUnusable|Withheld"} and decree_trouble offset 5m)
+          or (decree_operator_reason{group="NotServing", ready="true", reason!~"AgentHalted|AppendUnknown|BacklogFull|EventsRefused|Halted|LoopStopped|NoLeader|Overloaded|Poisoned|QueueFull|QuorumLost|RedisUnavailable|Stalled|Subscriptions|UnknownControl|VolumeFull"} and decree_operator_reason offset 5m)
         )
         unless on (namespace, pod) decree_replica_state{state="running"} == 0
       )
@@ -73,6 +73,28 @@ groups:
     annotations:
       summary: No Decree operator replica can be scraped. Labeled pods cannot be created while all replicas are down.
       runbook: docs/troubleshooting.md#failedcreate
+
+  - alert: DecreeWebhookBroken
+    expr: max(decree_operator_webhook_trusted) == 0
+    for: 5m
+    labels:
+      severity: critical
+    annotations:
+      summary: The webhook's configuration is missing or lacks the operator's CA. New pods get no sidecar, or are rejected.
+      runbook: docs/troubleshooting.md#failedcreate
+
+  # Only a standalone group, which needs no operator, exports decree_raft_voters_missing.
+  - alert: DecreeEngineUnmanaged
+    expr: |-
+      max by (engine) (decree_replica_state)
+      unless on (engine) decree_operator_agents
+      unless on (engine) decree_raft_voters_missing
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: Agents of engine {{ $labels.engine }} run, but no operator watches that engine. They cannot be replaced. Run decree check.
+      runbook: docs/troubleshooting.md#where-to-look
 
   # The operator's counters do not name the object. Its `namespace` label is the operator's own, so the rules drop it.
   # An object with a problem is reconciled at least once a minute. One failure leaves the window before `for` ends.

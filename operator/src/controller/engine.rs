@@ -260,7 +260,10 @@ async fn write(
     pending.extend(events::handovers::changes(&fetched.object, &status.rollouts, &fetched.view));
     pending.extend(events::action_events(&fetched.object, outcome.applied.told.clone()));
     pending.extend(outcome.remediation.notes.clone());
-    pending.extend(events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
+    let pod_warnings = events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view);
+    let has_unheard_agent = pod_warnings.iter().any(|warning| warning.reason == "NotHeard");
+    context.metrics.set_has_unheard_agent(&fetched.object, has_unheard_agent);
+    pending.extend(pod_warnings);
     context.events.publish(pending).await;
     Ok(())
 }

@@ -145,6 +145,14 @@ mod tests {
     }
 
     #[test]
+    fn an_urgent_reason_that_no_metric_has_names_its_alert() {
+        for name in with(Trait::CheckOnly).filter(|name| Group::of(name) != Some(Group::Advice)) {
+            let traits = find(name).unwrap().traits;
+            assert!(traits.iter().any(|one| matches!(one, Trait::CoveredBy(_))), "{name}");
+        }
+    }
+
+    #[test]
     fn only_a_shared_condition_is_split() {
         assert_eq!(
             in_condition("DataAtRisk", "A", "A: one: two\nB: three"),

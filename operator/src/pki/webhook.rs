@@ -21,6 +21,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, watch_object};
 use kube::{Api, Client};
+use prometheus_client::metrics::gauge::Gauge;
 use rustls::ServerConfig;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -107,6 +108,7 @@ pub struct WebhookCertManager {
     store: CaStore,
     leadership: Leadership,
     gate: Gate,
+    trusted: Gauge,
 }
 
 impl fmt::Debug for WebhookCertManager {
@@ -135,7 +137,12 @@ impl WebhookCertManager {
         let name = config.webhook_secret.clone();
         let profile = Profile::webhook(config.names());
         let store = CaStore::new(client.clone(), namespace, name, profile, leadership.clone());
-        Self { client, config, store, leadership, gate }
+        Self { client, config, store, leadership, gate, trusted: Gauge::default() }
+    }
+
+    /// Keeps `trusted` at 1 while the API server trusts this replica's certificate.
+    pub(crate) fn with_gauge(self, trusted: Gauge) -> Self {
+        Self { trusted, ..self }
     }
 
     /// Waits for the initial certificate, creating it if needed. Returns `None` if `stop` is cancelled first.
@@ -199,6 +206,7 @@ impl WebhookCertManager {
                 }
             };
             observed.update_readiness(&self.gate);
+            self.trusted.set(observed.is_trusted().into());
         }
     }
 
@@ -263,12 +271,16 @@ impl ObservedState {
         };
     }
 
+    fn is_trusted(&self) -> bool {
+        let known = self.served.as_ref().zip(self.configuration.as_ref());
+        known.is_some_and(|(served, found)| ca_bundle::trusts(found, &served.ca))
+    }
+
     /// Updates readiness. A replica is ready if the API server trusts its certificate and it can observe
     /// changes to the Secret.
     fn update_readiness(&self, gate: &Gate) {
         let is_watching = self.watch_broken_since.is_none_or(|since| since.elapsed() < MAX_WATCH_OUTAGE);
-        let trusted = self.served.as_ref().zip(self.configuration.as_ref());
-        match trusted.is_some_and(|(served, found)| ca_bundle::trusts(found, &served.ca)) {
+        match self.is_trusted() {
             true if is_watching => gate.open(),
             // Leave readiness unchanged: a removed bundle is restored shortly, and affects all replicas
             // alike.

@@ -41,6 +41,8 @@ pub struct Metrics {
     pub injections: Family<ResultLabel, Counter>,
     /// `decree_operator_identities_total{result}`.
     pub identities: Family<ResultLabel, Counter>,
+    /// `decree_operator_webhook_trusted`.
+    pub(crate) webhook_trusted: Gauge,
 }
 
 impl Metrics {
@@ -73,6 +75,12 @@ impl Metrics {
         operator.register("groups", "Number of watched groups", groups.clone());
         operator.register("injections", "Pod admission requests by result", injections.clone());
         operator.register("identities", "Sidecar certificate requests by result", identities.clone());
+        let webhook_trusted = Gauge::default();
+        operator.register(
+            "webhook_trusted",
+            "Whether the webhook's configuration exists, and has the CA of this replica's certificate",
+            webhook_trusted.clone(),
+        );
         let conditions = Arc::new(Conditions::default());
         operator.register_collector(Box::new(conditions.clone()));
         Self {
@@ -86,12 +94,18 @@ impl Metrics {
             groups,
             injections,
             identities,
+            webhook_trusted,
         }
     }
 
     /// Exports the conditions of these objects from now on.
     pub(crate) fn watch_conditions(&self, engines: Store<DecisionEngine>, groups: Store<ConsensusGroup>) {
-        self.conditions.0.get_or_init(|| (engines, groups));
+        self.conditions.stores.get_or_init(|| (engines, groups));
+    }
+
+    /// Exports the reason `NotHeard` for this engine, or ends it.
+    pub(crate) fn set_has_unheard_agent(&self, engine: &DecisionEngine, has_unheard_agent: bool) {
+        self.conditions.set_has_unheard_agent(engine, has_unheard_agent);
     }
 
     /// Encodes the metrics in the OpenMetrics text format.

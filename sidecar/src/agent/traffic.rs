@@ -27,6 +27,8 @@ pub(crate) struct Traffic {
     unreplicated: Counter,
     warning: Mutex<Option<Warning>>,
     denial: Mutex<Option<Denial>>,
+    /// Why the latest write's token could not be verified with any key, and when that was.
+    token_keys: Mutex<Option<(Trouble, Instant)>>,
     /// The names of credential headers that nothing has checked. Without `authorize`, there are at most two.
     unchecked: Mutex<BTreeSet<String>>,
     /// When a form first needed the rules in the log's settings.
@@ -125,6 +127,16 @@ impl Traffic {
             .as_ref()
             .filter(|denial| denial.time.elapsed() < WARNING_TTL)
             .map(|denial| denial.trouble.clone())
+    }
+
+    /// Records the state of the keys that verify tokens, as a write has found it.
+    pub(crate) fn set_token_keys_trouble(&self, trouble: Option<Trouble>) {
+        *self.token_keys.lock() = trouble.map(|trouble| (trouble, Instant::now()));
+    }
+
+    pub(crate) fn token_keys_trouble(&self) -> Option<Trouble> {
+        let (trouble, time) = self.token_keys.lock().clone()?;
+        (time.elapsed() < WARNING_TTL).then_some(trouble)
     }
 
     /// Records that neither the sidecar nor the application has checked the `dropped` headers of a command.

@@ -42,7 +42,7 @@ fn catalog(file: &str) -> Result<Vec<(String, String)>> {
 
 #[test]
 #[ignore = "needs Helm and promtool: cargo verify"]
-fn each_measured_reason_of_the_first_three_groups_has_one_alert_that_ends_with_it() -> Result<()> {
+fn each_reason_of_the_first_three_groups_has_one_alert_that_ends_with_it() -> Result<()> {
     let file = tools::rule_file("")?;
     let rules = tools::rules(&file);
     let groups =
@@ -50,14 +50,14 @@ fn each_measured_reason_of_the_first_three_groups_has_one_alert_that_ends_with_i
     let mut series = Vec::new();
     let mut expected = Vec::new();
     for (group, source) in groups.into_iter().chain([("Advice", "advice"), ("", "normal")]) {
-        for (reason, traits) in
-            catalog(source)?.into_iter().filter(|(_, traits)| !traits.contains("Unmeasured"))
-        {
-            let labels = format!(r#"reason="{reason}", namespace="shop", pod="a""#);
-            series.push(format!(r#"decree_trouble{{engine="shop/sidecar", {labels}}}"#));
-            series.push(format!(
-                r#"decree_operator_reason{{engine="shop/operator", group="{group}", ready="true", {labels}}}"#
-            ));
+        for (reason, traits) in catalog(source)? {
+            if !traits.contains("CheckOnly") {
+                let labels = format!(r#"reason="{reason}", namespace="shop", pod="a""#);
+                series.push(format!(r#"decree_trouble{{engine="shop/sidecar", {labels}}}"#));
+                series.push(format!(
+                    r#"decree_operator_reason{{engine="shop/operator", group="{group}", ready="true", {labels}}}"#
+                ));
+            }
             // Each alert has a firing case of its own.
             if let Some(alert) = traits.split('"').nth(1) {
                 ensure!(rules.iter().any(|rule| rule["alert"] == alert), "{reason} is covered by no {alert}");

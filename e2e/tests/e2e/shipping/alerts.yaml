@@ -21,6 +21,46 @@ tests:
         summary: No Decree operator replica can be scraped. Labeled pods cannot be created while all replicas are down.
         runbook: docs/troubleshooting.md#failedcreate
 
+- name: a webhook that no replica can serve fires, and a replica that starts does not
+  interval: 1m
+  input_series:
+  - series: decree_operator_webhook_trusted{pod="decree-0"}
+    values: 1x9 0x9 1x9
+  - series: decree_operator_webhook_trusted{pod="decree-1"}
+    values: 0x29
+  alert_rule_test:
+  - {alertname: DecreeWebhookBroken, eval_time: 9m, exp_alerts: []}
+  - alertname: DecreeWebhookBroken
+    eval_time: 16m
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations:
+        summary: The webhook's configuration is missing or lacks the operator's CA. New pods get no sidecar, or are rejected.
+        runbook: docs/troubleshooting.md#failedcreate
+  - {alertname: DecreeWebhookBroken, eval_time: 21m, exp_alerts: []}
+
+- name: agents whose engine no operator watches fire until it is back, and a standalone group does not
+  interval: 1m
+  input_series:
+  - series: decree_replica_state{namespace="shop", pod="a", engine="shop/policy", state="running"}
+    values: 1x50
+  - series: decree_operator_agents{pod="decree-0", engine="shop/policy"}
+    values: 1x19 stale _x19 1x9
+  - series: decree_replica_state{namespace="shop", pod="b", engine="shop/standalone", state="running"}
+    values: 1x50
+  - series: decree_raft_voters_missing{namespace="shop", pod="b", engine="shop/standalone"}
+    values: 0x50
+  alert_rule_test:
+  - {alertname: DecreeEngineUnmanaged, eval_time: 19m, exp_alerts: []}
+  - alertname: DecreeEngineUnmanaged
+    eval_time: 36m
+    exp_alerts:
+    - exp_labels: {severity: warning, engine: shop/policy}
+      exp_annotations:
+        summary: Agents of engine shop/policy run, but no operator watches that engine. They cannot be replaced. Run decree check.
+        runbook: docs/troubleshooting.md#where-to-look
+  - {alertname: DecreeEngineUnmanaged, eval_time: 42m, exp_alerts: []}
+
 - name: a lasting problem of an engine fires, and a single failure does not
   interval: 1m
   input_series:

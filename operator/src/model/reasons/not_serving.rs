@@ -9,7 +9,7 @@ rows! {
     AgentOverdue []
         "An application has not accepted one command within `app.overdueAfter`, which blocks the later ones."
         "Read the application's log, and restart it if it hangs.";
-    AgentsNotReady [CoveredBy("DecreeAgentNotRunning")]
+    AgentsNotReady [CheckOnly, CoveredBy("DecreeAgentNotRunning")]
         "Some of the engine's pods are not ready."
         "Look up the reason that each pod reports.";
     AgentSuspect []
@@ -42,7 +42,7 @@ rows! {
     BacklogFull [CoveredBy("DecreeSubscriptionFailing")]
         "A subscription's backlog has reached `maxBacklog`, so writes get 429."
         "Fix the endpoint, end the pause, or raise `maxBacklog`.";
-    CrdMissing [CoveredBy("DecreeOperatorDown")]
+    CrdMissing [CheckOnly, CoveredBy("DecreeOperatorDown")]
         "Decree's custom resources are not installed."
         "Install the chart `decree-crds`.";
     CredentialsUnusable []
@@ -54,7 +54,7 @@ rows! {
     DiskStalled [SharedCondition]
         "The member's disk is hung, very slow or full, and the pod is unready while another can serve."
         "Check its volume and its node.";
-    EngineMissing [Unmeasured]
+    EngineMissing [CheckOnly, CoveredBy("DecreeEngineUnmanaged")]
         "The pods' engine was deleted, so they cannot be replaced."
         "Apply the engine again before you restart a pod.";
     EventsRefused [CoveredBy("DecreeSubscriptionFailing")]
@@ -66,7 +66,7 @@ rows! {
     EvictionCalledFor []
         "A pod must be replaced, and its eviction is pending or blocked."
         "Do what the message says, or wait for the other evictions.";
-    FailedCreate [CoveredBy("DecreePodsRejected")]
+    FailedCreate [CheckOnly, CoveredBy("DecreePodsRejected")]
         "A controller cannot create a pod."
         "Correct what its Event names. Do not restart agents meanwhile.";
     FetchFailed []
@@ -129,7 +129,7 @@ rows! {
     KafkaUnreachable []
         "No broker responds."
         "Check `bootstrapServers`, the advertised addresses, `tls` and `sasl`.";
-    KubernetesTooOld [Unmeasured]
+    KubernetesTooOld [CheckOnly, CoveredBy("DecreeNotServing")]
         "The cluster is older than Kubernetes 1.29."
         "Upgrade the cluster.";
     Lagging []
@@ -162,13 +162,13 @@ rows! {
     MembersUnreadable []
         "The operator cannot parse the group's `status.members`."
         "Restore that field.";
-    MeshBlocksRestore [CoveredBy("DecreeAgentNotRunning")]
+    MeshBlocksRestore [CheckOnly, CoveredBy("DecreeAgentNotRunning")]
         "A service mesh redirects the restore's traffic to a proxy that starts later."
         "Run the proxy as a native sidecar, and recreate the pod.";
-    NamespaceNotWatched [Unmeasured]
+    NamespaceNotWatched [CheckOnly, CoveredBy("DecreeEngineUnmanaged")]
         "The operator does not watch this namespace, so new pods get no sidecar."
         "Add the namespace to `watchNamespaces`.";
-    NoAgents [Unmeasured]
+    NoAgents []
         "The engine has no pod with a sidecar."
         "Start pods with the engine's label.";
     NoLeader [WithoutPods, CoveredBy("DecreeNoLeader")]
@@ -177,19 +177,19 @@ rows! {
     NoMembers []
         "No sidecar of the group has responded yet."
         "Check that pods exist, and that the operator can reach their port 7073.";
-    NoStatus [CoveredBy("DecreeAgentDown")]
+    NoStatus [CheckOnly, CoveredBy("DecreeAgentDown")]
         "The `decree` command got no status from the pod's sidecar."
         "Check that the sidecar runs, and that you may forward its ports.";
-    NotHeard [Unmeasured]
+    NotHeard []
         "The agent has sent no heartbeat since it started."
         "Check its log, and its path to the brokers or the other agents.";
-    OperatorMissing [CoveredBy("DecreeOperatorDown")]
+    OperatorMissing [CheckOnly, CoveredBy("DecreeOperatorDown")]
         "The operator is not installed."
         "Install the chart `decree`.";
-    OperatorNotReady [CoveredBy("DecreeOperatorDown")]
+    OperatorNotReady [CheckOnly, CoveredBy("DecreeOperatorDown")]
         "The operator's pods are not ready."
         "Read their Events and logs.";
-    OperatorStopped [CoveredBy("DecreeOperatorDown")]
+    OperatorStopped [CheckOnly, CoveredBy("DecreeOperatorDown")]
         "The operator is scaled to zero."
         "Scale it up.";
     OtherHistory []
@@ -270,16 +270,16 @@ rows! {
     TimedOut []
         "A reconcile took over a minute."
         "Look for a slow API server, slow brokers or a throttled operator.";
-    TokenKeysForbidden [Unmeasured]
+    TokenKeysForbidden [CheckOnly, CoveredBy("DecreeNotServing")]
         "The agents may not read the keys of ServiceAccount tokens."
         "Grant their ServiceAccount that permission.";
-    TokenKeysMissing [Unmeasured]
-        "The API server serves no keys for ServiceAccount tokens, so writes get 502."
-        "Make its first `--service-account-issuer` an `https://` URL.";
-    TokenKeysUnusable [Unmeasured]
-        "A key of ServiceAccount tokens has an unsupported size or curve."
-        "Give the API server a supported signing key.";
-    TooLarge [Unmeasured]
+    TokenKeysMissing []
+        "The keys that verify tokens cannot be fetched, so writes get 502."
+        "Let the agents reach the issuer. For ServiceAccount tokens, run `decree check`.";
+    TokenKeysUnusable []
+        "A key that verifies tokens has an unsupported size or curve."
+        "Give the issuer or the API server a supported signing key.";
+    TooLarge []
         "An entry exceeds the log's size limit."
         "Send a smaller command, or raise the limit.";
     TopicChanging []
@@ -315,10 +315,10 @@ rows! {
     VolumeUnusable []
         "The sidecar cannot prepare `snapshot.volume`, so the application does not start."
         "Check the volume's size and `runAsUser`, and move other files out of it.";
-    WebhookMissing [Unmeasured]
+    WebhookMissing [CheckOnly, CoveredBy("DecreeWebhookBroken")]
         "The admission webhook is not installed, so new pods get no sidecar."
         "Install the chart `decree` again.";
-    WebhookUntrusted [Unmeasured]
+    WebhookUntrusted [CheckOnly, CoveredBy("DecreeWebhookBroken")]
         "The webhook's configuration has no CA bundle, so pods cannot be created."
         "Read the operator's log, or check cert-manager.";
     Withheld []

@@ -38,8 +38,8 @@ pub enum Trait {
     StopsBacktest,
     /// This alert fires for it, so the alert of its group leaves it out.
     CoveredBy(&'static str),
-    /// Only `decree check`, an Event or a response shows it. No metric has it, so no alert can fire for it.
-    Unmeasured,
+    /// Only the `decree` command names it. No metric has it, so the alert that covers it fires for its effect.
+    CheckOnly,
 }
 
 /// Defines `ROWS`. Each row is `Name [traits] "meaning" "remedy";`, and may omit the remedy.

@@ -43,10 +43,7 @@ fn replace_part(page: &str, name: &str, generated: &str) -> String {
 fn index() -> String {
     let mut table = String::from("\n| Group | Question | Reasons |\n| --- | --- | --- |\n");
     for group in Group::ALL {
-        let link = |row: &Reason| {
-            let mark = if row.traits.contains(&Trait::Unmeasured) { "†" } else { "" };
-            format!("[{}](#{}){mark}", row.name, row.name.to_lowercase())
-        };
+        let link = |row: &Reason| format!("[{}](#{})", row.name, row.name.to_lowercase());
         let links: Vec<_> = group.reasons().iter().map(link).collect();
         table += &format!("| {} | {} | {} |\n", group.title(), group.question(), links.join(", "));
     }
@@ -90,7 +87,7 @@ fn each_groups_alert_lists_the_reasons_that_no_other_alert_covers() {
             group = Group::ALL.iter().find(|group| group.name() == alert);
         }
         let rows = group.map(|group| group.reasons()).unwrap_or_default().iter();
-        let rows = rows.filter(|row| !row.traits.contains(&Trait::Unmeasured));
+        let rows = rows.filter(|row| !row.traits.contains(&Trait::CheckOnly));
         let line = replace_list(line, "reason=~\"", rows.clone().filter(|row| !is_covered(row)));
         generated += &replace_list(&line, "reason!~\"", rows.filter(|row| is_covered(row)));
         generated.push('\n');

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::heartbeat::Trouble;
 use http::HeaderMap;
 use parking_lot::Mutex;
 
@@ -53,6 +54,11 @@ impl Verifier {
             Some(verified) => verified,
         };
         verified.map(Some).inspect_err(|refusal| self.report(refusal))
+    }
+
+    /// Reports that no token can be verified. That depends only on the issuer, so a client cannot provoke it.
+    pub(super) fn trouble(&self) -> Option<Trouble> {
+        self.cache.lock().as_ref().and_then(|(_, cache)| cache.trouble())
     }
 
     /// Logs what the client is not told.

@@ -72,7 +72,9 @@ impl Proxy {
         }
         let engine = engine?;
         // Before the ID is looked up, so that a repeat cannot fetch an outcome without credentials.
-        let subject = match self.verifier.check(jwt, &parts.headers).await {
+        let verified = self.verifier.check(jwt, &parts.headers).await;
+        self.agent.features().traffic.set_token_keys_trouble(self.verifier.trouble());
+        let subject = match verified {
             Ok(subject) => subject,
             Err(refusal) => return Ok(cors::refusal(refusal.into_response())),
         };

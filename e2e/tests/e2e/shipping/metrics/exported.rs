@@ -67,14 +67,8 @@ impl Exported {
                 let values = values(label)?;
                 // A value that starts with `$` is a variable of the dashboard.
                 for value in pattern.split('|').filter(|value| !value.starts_with('$')) {
-                    let can_occur = match *label {
-                        // A row of the catalog.
-                        "reason" => self.sources.contains(&format!("\n    {value} [")),
-                        "result" | "type" | "group" | "ready" => {
-                            self.sources.contains(&format!("\"{value}\""))
-                        }
-                        _ => false,
-                    };
+                    let can_occur = ["result", "type", "reason", "group", "ready"].contains(label)
+                        && self.sources.contains(&format!("\"{value}\""));
                     ensure!(
                         values.contains(value) || can_occur,
                         "{label} of {metric} never has the value {value}"

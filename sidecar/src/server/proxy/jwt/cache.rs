@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::heartbeat::Trouble;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -61,6 +62,24 @@ impl KeyCache {
     pub(super) fn current(&self) -> Option<Arc<KeySet>> {
         let (fetched, keys) = self.state.borrow().keys.clone()?;
         (fetched.elapsed() < MAX_AGE).then_some(keys)
+    }
+
+    /// Says why there is no usable key, once a fetch has shown that.
+    pub(super) fn trouble(&self) -> Option<Trouble> {
+        let (reason, message) = match self.current() {
+            Some(keys) if !keys.has_usable_key() => (
+                "TokenKeysUnusable",
+                "The issuer in replicate.authorize.jwt has no supported signing key, so writes get 401. The \
+                 sidecar's log names the keys.",
+            ),
+            None if self.state.borrow().has_failed => (
+                "TokenKeysMissing",
+                "The keys for replicate.authorize.jwt cannot be fetched, so writes get 502. The sidecar's log \
+                 says why.",
+            ),
+            _ => return None,
+        };
+        Some(Trouble { reason: reason.into(), message: message.into() })
     }
 
     /// Returns the result of a fetch that starts after this call, or `None` if it fails. Takes at most two fetches
@@ -126,5 +145,26 @@ mod tests {
         assert!(cache.current().is_some());
         sleep(MAX_AGE).await;
         assert!(cache.current().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missing_and_unusable_keys_are_reported_until_a_fetch_finds_a_usable_one() {
+        let fetches = AtomicU32::new(0);
+        let cache = KeyCache::start(move || {
+            let usable = serde_json::json!({"kty": "RSA", "e": "AQAB", "n": "_".repeat(340) + "_w"});
+            std::future::ready(match fetches.fetch_add(1, Ordering::Relaxed) {
+                0 => Err("refused".into()),
+                1 => KeySet::parse("issuer".into(), &serde_json::json!({"keys": []})),
+                2 => KeySet::parse("issuer".into(), &serde_json::json!({"keys": [usable]})),
+                _ => Err("refused".into()),
+            })
+        });
+        assert_eq!(cache.trouble(), None);
+        // The last fetch fails, but the keys before it are still valid.
+        for expected in [Some("TokenKeysMissing"), Some("TokenKeysUnusable"), None, None] {
+            sleep(COOLDOWN * 2).await;
+            cache.refresh().await;
+            assert_eq!(cache.trouble().map(|trouble| trouble.reason).as_deref(), expected);
+        }
     }
 }
