@@ -1,7 +1,8 @@
 //! Decides when a client stops waiting for a command's outcome.
 //!
 //! A model can take minutes for one turn, and an unmodified client does not ask to wait that long. The default wait
-//! therefore starts again whenever a recorded call makes progress, for the client's command or an earlier one.
+//! therefore starts again whenever a recorded call makes progress, for the client's command or an earlier one. A
+//! command that is ordered also keeps its client while the application is working on it or an earlier one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,12 +10,16 @@ use std::time::Duration;
 
 use decree_wire::position::Position;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Timeout for a proposal if the client specifies none.
 pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// The longest timeout that a client may request.
 pub const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// How long an ordered command keeps its client after the last delivery. That covers the gap before the next one.
+const DELIVERY_GAP: Duration = Duration::from_secs(3);
+const DELIVERY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// When commands' recorded calls were last claimed or renewed, within the last [`DEFAULT_WAIT`]. Cheap to clone.
 ///
@@ -83,6 +88,33 @@ impl Deadline {
         }
     }
 
+    /// Like [`Self::passed`], for a command that is in the log. It will be applied anyway, so a client that gave up and
+    /// sent it again without an ID would have it applied twice.
+    pub(super) async fn passed_in_log(
+        self,
+        command: Position,
+        renewals: &Renewals,
+        is_delivering: impl Fn() -> bool,
+    ) {
+        if self.max_extension.is_zero() {
+            return sleep_until(self.earliest).await;
+        }
+        sleep_until(self.earliest.checked_sub(DELIVERY_GAP).unwrap_or(self.earliest)).await;
+        let latest = self.earliest + self.max_extension;
+        let mut kept_until = self.earliest;
+        loop {
+            let now = Instant::now();
+            if is_delivering() {
+                kept_until = latest.min(now + DELIVERY_GAP);
+            }
+            let left = kept_until.max(self.current(command, renewals)).saturating_duration_since(now);
+            if left.is_zero() {
+                return;
+            }
+            sleep(left.min(DELIVERY_CHECK_INTERVAL)).await;
+        }
+    }
+
     /// The deadline for `command` with the renewals so far.
     fn current(self, command: Position, renewals: &Renewals) -> Instant {
         let extended = renewals.last(command).map(|renewed| renewed + DEFAULT_WAIT);
@@ -93,8 +125,6 @@ impl Deadline {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::sleep;
-
     use super::*;
 
     /// The seconds for which a client waits for position 5, while the `callers` renew their claims for `seconds`.
@@ -123,6 +153,21 @@ mod tests {
         assert_eq!(waited(true, &[7, 4, 6], 40).await, 70);
         assert_eq!(waited(true, &[6], 40).await, 30, "a later command does not delay this one");
         assert_eq!(waited(true, &[5], 400).await, 300);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_ordered_command_keeps_a_client_with_the_default_wait_while_deliveries_last() {
+        for (is_default, working, expected) in
+            [(true, 0, 30), (true, 40, 42), (true, 400, 300), (false, 400, 30)]
+        {
+            let started = Instant::now();
+            // Every other second is a gap between deliveries.
+            let is_delivering =
+                || started.elapsed().as_secs() < working && started.elapsed().as_secs() % 2 == 1;
+            let deadline = Deadline::new(started + DEFAULT_WAIT, is_default);
+            deadline.passed_in_log(Position(5), &Renewals::default(), is_delivering).await;
+            assert_eq!(started.elapsed().as_secs(), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

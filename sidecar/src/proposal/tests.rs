@@ -95,6 +95,16 @@ async fn recorded_calls_extend_only_the_default_wait_of_a_queued_request() {
     .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_long_delivery_keeps_only_a_client_with_the_default_wait() {
+    with_proposer(100 * SECOND, async |proposer| {
+        assert!(propose(proposer, true, None).await.unwrap().outcome.is_some());
+        let late = propose(proposer, false, None).await;
+        assert!(matches!(late, Err(Error::NotApplied { .. })), "{late:?}");
+    })
+    .await;
+}
+
 struct SlowModel;
 
 #[async_trait]

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use decree_wire::attributes::header::READ;
+use decree_wire::attributes::header::{ID, IDEMPOTENCY_KEY, READ};
 use decree_wire::document::proxy::Proxy as Settings;
 use decree_wire::document::snapshots::Source;
 use decree_wire::document::{Mode, Reads, Rule};
@@ -89,13 +89,30 @@ pub fn router(agent: Agent, budget: BodyBudget) -> Router {
     }))
 }
 
+/// The SDKs of model providers retry a 504 unless this header forbids it. Without an ID, that is a second command.
+fn discourage_retry(response: &mut Response) {
+    if response.status() != StatusCode::GATEWAY_TIMEOUT {
+        return;
+    }
+    // The problem may be another agent's, to which this one has forwarded the request.
+    let is_problem =
+        response.headers().get(header::CONTENT_TYPE).is_some_and(|media| media == "application/problem+json");
+    if is_problem && response.headers().contains_key(ID) {
+        response.headers_mut().entry("x-should-retry").or_insert(HeaderValue::from_static("false"));
+    }
+}
+
 async fn handle(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
     // For a forwarded request: whether this agent was in service on arrival. That may change either way meanwhile.
     let was_in_service = request.headers().contains_key(relayed::HEADER).then(|| proxy.is_in_service());
     let cross_origin = CrossOrigin::of(&request);
+    let has_id = [IDEMPOTENCY_KEY, "ce-id"].iter().any(|name| request.headers().contains_key(*name));
     let result = proxy.route(request).await;
     let refused = result.is_err();
     let mut response = result.unwrap_or_else(Problem::into_response);
+    if !has_id {
+        discourage_retry(&mut response);
+    }
     let is_in_service =
         || was_in_service == Some(true) && proxy.is_in_service() && !proxy.agent.application_exited();
     if refused && was_in_service.is_some() && relayed::should_retry(response.status(), is_in_service()) {

@@ -108,5 +108,10 @@ async fn a_client_can_wait_for_less_than_the_default() {
     // `send` gives up before the default of 30 s.
     let write = send("PUT", &url, &[("prefer", "wait=1")], "1").await;
     assert_eq!((write.status.as_u16(), write.problem().as_str()), (504, "not-applied-in-time"));
-    assert_eq!(send("GET", &url, &[("prefer", "wait=1"), ("decree-read", "barrier")], "").await.status, 504);
+    assert_eq!(write.headers["x-should-retry"], "false");
+    // These are safe to retry.
+    for (method, header) in [("GET", ("decree-read", "barrier")), ("PUT", ("idempotency-key", "a"))] {
+        let late = send(method, &url, &[("prefer", "wait=1"), header], "").await;
+        assert!(late.status == 504 && !late.headers.contains_key("x-should-retry"), "{}", late.text());
+    }
 }

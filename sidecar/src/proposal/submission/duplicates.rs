@@ -70,7 +70,7 @@ impl Submission<'_> {
             biased;
             _ = proposer.replica.resolved(position) => false,
             () = proposer.cancel_waits.cancelled() => false,
-            () = deadline.passed(position, &proposer.renewals) => false,
+            () = proposer.deadline_passed(deadline, position) => false,
             live = proposer.live_responses.wait_for(position, id) => live.is_for(command),
         };
         if !streams {

@@ -102,7 +102,7 @@ impl Proposer {
         on_stream: OnStream,
         ticket: Option<&mut Ticket>,
     ) {
-        let passed = deadline.passed(position, &self.renewals);
+        let passed = self.deadline_passed(deadline, position);
         let Some(client) = on_stream else { return passed.await };
         let LiveResponse { head, mut body, max_duration, .. } = tokio::select! {
             biased;
@@ -118,6 +118,12 @@ impl Proposer {
         if timeout(max_duration + DEFAULT_WAIT, body.succeeds()).await == Ok(true) {
             sleep(DEFAULT_WAIT).await; // for the outcome to be recorded
         }
+    }
+
+    pub(super) async fn deadline_passed(&self, deadline: Deadline, position: Position) {
+        deadline
+            .passed_in_log(position, &self.renewals, || self.replica.pace().is_delivering_up_to(position))
+            .await;
     }
 
     fn waiting_for(&self) -> String {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use decree_wire::heartbeat::State;
+use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::replica::state::ReplicaState;
@@ -45,6 +46,11 @@ impl Pace<'_> {
     /// How long the oldest current command has been in delivery, including retries.
     pub(crate) fn delivering_for(&self) -> Option<Duration> {
         self.state.status.read().delivery.since().map(|since| since.elapsed())
+    }
+
+    /// Whether the application is working on this command or an earlier one, which it has not refused before.
+    pub(crate) fn is_delivering_up_to(&self, command: Position) -> bool {
+        self.state.status.read().delivery.is_working_up_to(command)
     }
 
     /// The number of commands in delivery, including those between attempts. A batch counts as one.

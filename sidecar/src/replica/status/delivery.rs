@@ -80,6 +80,13 @@ impl DeliveryStatus {
         self.activity >= Activity::IdleSince(then) || self.lanes.values().any(|lane| lane.is_working)
     }
 
+    pub(crate) fn is_working_up_to(&self, command: Position) -> bool {
+        let is_retry = |problem: &Option<Problem>| matches!(problem, Some(Problem::Refusing(..)));
+        let mut lanes = self.lanes.range(..=command).map(|(_, lane)| lane);
+        self.activity == Activity::Working && !is_retry(&self.problem)
+            || lanes.any(|lane| lane.is_working && !is_retry(&lane.problem))
+    }
+
     pub(crate) fn since(&self) -> Option<Instant> {
         self.since.or_else(|| self.lanes.values().map(|lane| lane.since).min())
     }
