@@ -16,8 +16,8 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use percent_encoding::percent_decode_str;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::proposal::MAX_PAYLOAD;
 use crate::server::problem::Problem;
@@ -26,6 +26,9 @@ use crate::server::problem::Problem;
 const REQUEST_BUDGET: usize = 12 << 20;
 /// Further bytes for requests that do not wait in the queue before the log, so that a full queue cannot exclude them.
 const REQUEST_RESERVE: usize = 1 << 20;
+/// Further bytes for small requests alone, so that uploads cannot exclude them.
+const SMALL_REQUEST_BUDGET: usize = 1 << 20;
+const SMALL_REQUEST_BYTES: usize = 16 << 10;
 /// Total size of buffered response bodies. Must fit the largest retained outcome, 8 MiB.
 const RESPONSE_BUDGET: usize = 12 << 20;
 /// Responses up to this size are not counted, because the connection limit already bounds them.
@@ -33,8 +36,13 @@ const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
 /// Chunk size for larger responses. Sending them as the client reads keeps the connection from counting as
 /// idle before the last chunk.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Timeout for receiving a whole request body.
+/// Timeout for receiving a whole request body. An upload gets more for each byte that arrives.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The lowest average rate of an upload, after [`BODY_TIMEOUT`].
+const MIN_BYTES_PER_SECOND: f64 = 16_384.0;
+/// How long a large upload waits for space, and the interval at which the first one in line looks for it.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(30);
+const SPACE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Memory budgets for bodies, shared by all listeners.
 #[derive(Clone, Debug)]
@@ -42,6 +50,9 @@ pub struct BodyBudget {
     requests: Arc<Semaphore>,
     /// The permits that `requests` has in total, without the reserve.
     request_budget: Arc<AtomicUsize>,
+    small_requests: Arc<Semaphore>,
+    /// The line of the large uploads that wait for space.
+    uploads: Arc<Mutex<()>>,
     responses: Arc<Semaphore>,
 }
 
@@ -110,6 +121,8 @@ impl Default for BodyBudget {
         Self {
             requests: semaphore(REQUEST_BUDGET + REQUEST_RESERVE),
             request_budget,
+            small_requests: semaphore(SMALL_REQUEST_BUDGET),
+            uploads: Arc::default(),
             responses: semaphore(RESPONSE_BUDGET),
         }
     }
@@ -127,37 +140,98 @@ impl BodyBudget {
     }
 
     /// Like [`Self::read`], with another size limit. It may use the reserve.
-    pub(crate) async fn read_up_to(
+    pub(crate) async fn read_up_to(&self, limit: BodyLimit, body: Body) -> Result<BufferedRequest, Problem> {
+        self.read_from(Sender::Nearby, limit, body).await
+    }
+
+    /// Like [`Self::read_up_to`], for a client that may have a slow link. A body above the default limit waits for space.
+    pub(crate) async fn read_upload(&self, limit: BodyLimit, body: Body) -> Result<BufferedRequest, Problem> {
+        self.read_from(Sender::Remote, limit, body).await
+    }
+
+    async fn read_from(
         &self,
+        sender: Sender,
         limit: BodyLimit,
         mut body: Body,
     ) -> Result<BufferedRequest, Problem> {
-        let announced = body.size_hint().exact().unwrap_or_default();
-        if announced > limit.bytes as u64 {
+        let announced = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        if announced.is_some_and(|bytes| bytes > limit.bytes) {
             return Err(limit.exceeded());
         }
         let needed = limit.bytes.saturating_mul(2);
         self.requests
             .add_permits(needed.saturating_sub(self.request_budget.fetch_max(needed, Ordering::Relaxed)));
-        let deadline = Instant::now() + BODY_TIMEOUT;
+        let small = announced.filter(|bytes| *bytes <= SMALL_REQUEST_BYTES);
+        let small = small.and_then(|bytes| try_acquire(&self.small_requests, bytes));
+        let is_small = small.is_some();
+        let mut permit = small;
+        let mut deadline = Instant::now() + BODY_TIMEOUT;
         // Allocate up front: a buffer that grows by doubling can use twice the memory that is counted.
-        let mut bytes = BytesMut::with_capacity(usize::try_from(announced).unwrap_or_default());
-        let mut permit: Option<OwnedSemaphorePermit> = None;
+        let mut bytes = BytesMut::with_capacity(announced.unwrap_or_default());
         while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout())? {
             let frame = frame
                 .map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
             let Ok(data) = frame.into_data() else { continue }; // Trailers are not part of the command.
-            if bytes.len() + data.len() > limit.bytes {
+            let length = bytes.len() + data.len();
+            if length > limit.bytes {
                 return Err(limit.exceeded());
             }
-            let more = self.reserve_request(data.len())?;
-            match &mut permit {
-                Some(permit) => permit.merge(more),
-                None => permit = Some(more),
+            let held = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+            if length > held && !is_small {
+                let more = if sender == Sender::Remote && announced.unwrap_or(length) > MAX_PAYLOAD {
+                    let started = Instant::now();
+                    let rest = announced.unwrap_or(limit.bytes).max(length) - held;
+                    let more = Box::pin(self.reserve_upload(length - held, rest, limit)).await?;
+                    deadline += started.elapsed();
+                    more
+                } else {
+                    self.reserve_request(length - held)?
+                };
+                match &mut permit {
+                    Some(permit) => permit.merge(more),
+                    None => permit = Some(more),
+                }
+            }
+            if sender == Sender::Remote {
+                deadline += Duration::from_secs_f64(data.len() as f64 / MIN_BYTES_PER_SECOND);
             }
             bytes.extend_from_slice(&data);
         }
-        Ok(self.buffered(bytes.freeze(), permit))
+        // An upload of unknown length may have reserved more than it needed.
+        let permit = permit.and_then(|mut permit| permit.split(bytes.len()));
+        let buffered = self.buffered(bytes.freeze(), permit);
+        Ok(BufferedRequest { uses_reserve: buffered.uses_reserve && !is_small, ..buffered })
+    }
+
+    /// Reserves the `next` bytes of a large upload, so that a slow client holds only what it has sent.
+    ///
+    /// Partial uploads could fill the budget, and then none would finish. They therefore leave room for one whole body.
+    /// An upload that needs that room waits until all the `rest` of it fits.
+    async fn reserve_upload(
+        &self,
+        next: usize,
+        rest: usize,
+        limit: BodyLimit,
+    ) -> Result<OwnedSemaphorePermit, Problem> {
+        let take = |bytes: usize, leaving: usize| {
+            let has_room = self.requests.available_permits() >= bytes + leaving + REQUEST_RESERVE;
+            has_room.then(|| try_acquire(&self.requests, bytes)).flatten()
+        };
+        if let Some(permit) = take(next, limit.bytes) {
+            return Ok(permit);
+        }
+        // The semaphore's own line would make every smaller request wait too.
+        let waiting = async {
+            let _first = self.uploads.lock().await;
+            loop {
+                match take(rest, 0) {
+                    Some(permit) => return permit,
+                    None => sleep(SPACE_INTERVAL).await,
+                }
+            }
+        };
+        timeout(SPACE_TIMEOUT, waiting).await.map_err(|_| request_budget_exceeded())
     }
 
     fn buffered(&self, bytes: Bytes, permit: Option<OwnedSemaphorePermit>) -> BufferedRequest {
@@ -195,14 +269,25 @@ impl BodyBudget {
         if bytes.len() as u64 <= SMALL_RESPONSE_BYTES {
             return Some(bytes);
         }
-        let permit = Arc::clone(&self.responses).try_acquire_many_owned(bytes.len().try_into().ok()?).ok()?;
+        let permit = try_acquire(&self.responses, bytes.len())?;
         Some(Bytes::from_owner(Budgeted { bytes, _permit: Some(permit) }))
     }
 
     fn reserve_request(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.requests).try_acquire_many_owned(bytes).map_err(|_| request_budget_exceeded())
+        try_acquire(&self.requests, bytes).ok_or_else(request_budget_exceeded)
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sender {
+    /// The application, or an upstream.
+    Nearby,
+    /// A client of the Service.
+    Remote,
+}
+
+fn try_acquire(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    Arc::clone(budget).try_acquire_many_owned(bytes.try_into().ok()?).ok()
 }
 
 fn request_budget_exceeded() -> Problem {
@@ -238,7 +323,7 @@ pub fn body_timeout() -> Problem {
         StatusCode::REQUEST_TIMEOUT,
         "body-late",
         "the request body timed out",
-        format!("send the whole body within {} seconds", BODY_TIMEOUT.as_secs()),
+        format!("send the body faster, with no pause of {} seconds", BODY_TIMEOUT.as_secs()),
     )
 }
 
@@ -315,5 +400,70 @@ mod tests {
         assert!(budget.read(body()).await.is_ok());
         let large = Body::from(vec![b'x'; MAX_PAYLOAD + 1]);
         assert!(budget.read(large).await.is_err());
+    }
+
+    const UPLOAD: BodyLimit = BodyLimit { bytes: 16 << 20, advice: "" };
+
+    /// A body in 100 pieces, of which one arrives in each `interval`.
+    fn upload(bytes: usize, is_announced: bool, interval: Duration) -> Body {
+        struct Announced(Body, u64);
+        impl hyper::body::Body for Announced {
+            type Data = Bytes;
+            type Error = axum::Error;
+            fn poll_frame(
+                mut self: std::pin::Pin<&mut Self>,
+                context: &mut std::task::Context<'_>,
+            ) -> std::task::Poll<Option<Result<hyper::body::Frame<Bytes>, axum::Error>>> {
+                std::pin::Pin::new(&mut self.0).poll_frame(context)
+            }
+            fn size_hint(&self) -> hyper::body::SizeHint {
+                hyper::body::SizeHint::with_exact(self.1)
+            }
+        }
+        let body = Body::from_stream(futures::StreamExt::then(stream::iter(0..100), move |_| async move {
+            sleep(interval).await;
+            Ok::<_, Infallible>(Bytes::from(vec![b'x'; bytes / 100]))
+        }));
+        if is_announced { Body::new(Announced(body, bytes as u64)) } else { body }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_needs_a_minimum_rate_and_any_other_body_a_total_time() {
+        let budget = BodyBudget::default();
+        let slow = |bytes| upload(bytes, true, Duration::from_secs(2));
+        assert_eq!(budget.read_upload(UPLOAD, slow(5_000_000)).await.unwrap().bytes.len(), 5_000_000);
+        let late = budget.read_upload(UPLOAD, slow(2_000_000)).await.unwrap_err();
+        assert_eq!(late.status(), StatusCode::REQUEST_TIMEOUT);
+        let late = budget.read_up_to(UPLOAD, slow(5_000_000)).await.unwrap_err();
+        assert_eq!(late.status(), StatusCode::REQUEST_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_uploads_wait_for_space_and_all_finish() {
+        for is_announced in [true, false] {
+            let budget = BodyBudget::default();
+            let client = || async {
+                let body = upload(8_000_000, is_announced, Duration::from_millis(20));
+                let buffered = budget.read_upload(UPLOAD, body).await.unwrap();
+                assert!(buffered.bytes.len() == 8_000_000 && !buffered.uses_reserve);
+                sleep(Duration::from_secs(1)).await;
+            };
+            futures::future::join_all((0..8).map(|_| client())).await;
+            assert_eq!(budget.requests.available_permits(), 2 * UPLOAD.bytes + REQUEST_RESERVE);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_budget_refuses_an_upload_after_its_wait_but_no_small_request() {
+        let budget = BodyBudget::default();
+        let read = |bytes| budget.read_upload(UPLOAD, Body::from(vec![b'x'; bytes]));
+        let mut held = Vec::new();
+        for bytes in [UPLOAD.bytes, UPLOAD.bytes, REQUEST_RESERVE / 2, REQUEST_RESERVE / 2] {
+            held.push(read(bytes).await.unwrap());
+        }
+        let started = Instant::now();
+        assert_eq!(read(2 << 20).await.unwrap_err().status(), StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!(started.elapsed(), SPACE_TIMEOUT);
+        assert!(!read(200).await.unwrap().uses_reserve);
     }
 }

@@ -184,9 +184,12 @@ async fn oversized_requests_and_replicated_upgrades_are_rejected() {
     let url = format!("{}/v1/data", agent.replicate);
     let large = send("PUT", &url, &[], vec![b'x'; 1 << 20]).await;
     assert_eq!((large.status.as_u16(), large.problem().as_str()), (413, "too-large"));
-    let long = "x".repeat(13 << 10);
-    let headers = send("PUT", &url, &[("x-long", &long)], "5").await;
-    assert_eq!((headers.status.as_u16(), headers.problem().as_str()), (431, "headers-too-large"));
+    for (header, body) in [(22 << 10, 1), (13 << 10, (1 << 20) - (16 << 10))] {
+        let headers = send("PUT", &url, &[("x-long", &"x".repeat(header))], vec![b'x'; body]).await;
+        assert_eq!((headers.status.as_u16(), headers.problem().as_str()), (431, "headers-too-large"));
+    }
+    let fits = send("PUT", &url, &[("x-long", &"x".repeat(20 << 10))], "5").await;
+    assert!(fits.status.is_success(), "{}", fits.text());
     assert!(large.text().contains("replicate.maxBodySize"), "{}", large.text());
     let upgrade = send("PUT", &url, &[("connection", "upgrade"), ("upgrade", "websocket")], "").await;
     assert_eq!((upgrade.status.as_u16(), upgrade.problem().as_str()), (501, "upgrade-not-supported"));

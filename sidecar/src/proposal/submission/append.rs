@@ -16,6 +16,8 @@ use crate::proposal::{Proposer, spans};
 
 /// Delay before retrying an append whose result is unknown.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a command waits for space in the log's queue, which a few large ones can fill.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Submission<'_> {
     /// Returns the command's position, and whether the append was retried.
@@ -58,6 +60,7 @@ impl Proposer {
         let reached = self.next();
         // Set if an earlier attempt may have been committed.
         let mut unknown_result = None;
+        let space_deadline = deadline.min(Instant::now() + SPACE_TIMEOUT);
         loop {
             match timeout_at(deadline, self.log.append(&entry)).await {
                 // Kafka producers address topics by name, so a recreated topic returns positions that were
@@ -78,6 +81,11 @@ impl Proposer {
                         return Err(not_ordered(why));
                     }
                     unknown_result = Some(why);
+                }
+                Ok(Err(log::Error::Full)) if unknown_result.is_none() => {
+                    if !self.wait_before_retry(space_deadline).await {
+                        return Err(append_error(identity, log::Error::Full));
+                    }
                 }
                 // This attempt failed, but an earlier one may still have been committed.
                 Ok(Err(error)) if unknown_result.is_some() => return Err(not_ordered(error.to_string())),

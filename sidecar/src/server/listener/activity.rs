@@ -16,8 +16,8 @@ use crate::util::observed_stream::Observer;
 pub struct Timeouts {
     /// Timeout for a request head, measured from its first byte.
     pub head: Duration,
-    /// Timeout between requests. It exceeds the idle timeout of client pools (typically 60 s), so that the
-    /// client closes first. A server that closes just as a request is sent causes a spurious failure.
+    /// Timeout between requests. It exceeds the idle timeout of client pools and load balancers (up to
+    /// 600 s), so that the client closes first. A server that closes just as a request is sent causes a spurious failure.
     pub idle: Duration,
     /// Timeout without progress while reading a request body or writing a response.
     pub pause: Duration,
@@ -27,7 +27,7 @@ impl Timeouts {
     /// The timeouts that all listeners use.
     pub const DEFAULT: Self = Self {
         head: Duration::from_secs(10),
-        idle: Duration::from_secs(120),
+        idle: Duration::from_secs(650),
         pause: Duration::from_secs(30),
     };
 }

@@ -9,7 +9,7 @@ use decree_wire::attributes::header::DROPPED_HEADERS;
 use decree_wire::command::Command;
 use decree_wire::document::Document;
 use decree_wire::document::proxy::Proxy as Settings;
-use decree_wire::record::MAX_TARGET;
+use decree_wire::record::{MAX_OWN_HEADER_BYTES, MAX_TARGET};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 use tokio::sync::oneshot;
@@ -35,8 +35,10 @@ use crate::server::prefer;
 use crate::server::problem::Problem;
 use crate::server::response::respond;
 
-/// Maximum size of a command's headers. Together with the largest body they must fit in one record.
-const MAX_HEADERS: usize = 12 << 10;
+/// The size of a command's headers that fits in one record together with the largest body.
+const ASSURED_HEADER_BYTES: usize = 12 << 10;
+/// What a record's own limit on headers must also cover, such as the ID and the trace context.
+const ATTRIBUTE_BYTES: usize = 3 << 10;
 /// How long after an agent's first precautionary form such forms wait for the rules to reach the log.
 const RULES_TIMEOUT: Duration = Duration::from_secs(10);
 const SIZE_ADVICE: &str = "raise agents[].replicate.maxBodySize (at most 16Mi), or send less data";
@@ -106,8 +108,8 @@ impl Proxy {
         if let (Some(jwt), Some(subject), Some(request)) = (jwt, subject, &mut command.request) {
             request.headers.push((jwt.settings.header().to_ascii_lowercase(), subject.into_bytes().into()));
         }
-        headers_fit(&command)?;
         let limit = settings.max_body();
+        headers_fit(&command, limit)?;
         let selected = enrichments::select(&extensions.rules, &parts, settings.order_forms != Some(false));
         let enricher = Enricher::new(
             &self.agent,
@@ -156,7 +158,7 @@ impl Proxy {
         body: Body,
         settings: &Settings,
     ) -> Result<BufferedRequest, Problem> {
-        self.budget.read_up_to(BodyLimit { bytes: settings.max_body(), advice: SIZE_ADVICE }, body).await
+        self.budget.read_upload(BodyLimit { bytes: settings.max_body(), advice: SIZE_ADVICE }, body).await
     }
 
     /// Proposes the command. Returns its outcome, or the application's response as soon as that begins to stream.
@@ -268,17 +270,21 @@ fn target_fits(size: usize) -> Result<(), Problem> {
     ))
 }
 
-/// Checks the size of the headers stored in the command.
-fn headers_fit(command: &Command) -> Result<(), Problem> {
+/// Checks the size of the headers stored in the command. They may use the room that its body and target leave.
+fn headers_fit(command: &Command, max_body: usize) -> Result<(), Problem> {
+    let target = command.request.as_ref().map_or(0, |request| request.target.len());
+    let beside_target = (MAX_OWN_HEADER_BYTES - ATTRIBUTE_BYTES).saturating_sub(target);
+    let beside_body = ASSURED_HEADER_BYTES + max_body.saturating_sub(command.payload.len());
+    let limit = beside_target.min(beside_body).max(ASSURED_HEADER_BYTES);
     let headers = command.request.iter().flat_map(|request| &request.headers);
     let size: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
-    if size <= MAX_HEADERS {
+    if size <= limit {
         return Ok(());
     }
     Err(Problem::new(
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         "headers-too-large",
         "the headers are too large",
-        format!("the stored headers of a replicated request are limited to {MAX_HEADERS} bytes in total"),
+        format!("the stored headers of this request are limited to {limit} bytes in total"),
     ))
 }
