@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
+use decree_wire::position::Position;
+use parking_lot::Mutex;
 
 use super::Metrics;
+use crate::app::http::hook::report::Refusal;
 use crate::app::speed::Speed;
 use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
 
@@ -15,13 +18,15 @@ pub struct TimedApp {
     app: Arc<dyn App>,
     metrics: Metrics,
     speed: Speed,
+    /// The command that the hook last refused because of a running handler, and when its first attempt began.
+    held: Mutex<Option<(Position, Instant)>>,
 }
 
 impl TimedApp {
     /// Wraps `app`.
     #[must_use]
     pub fn new(app: Arc<dyn App>, metrics: Metrics) -> Self {
-        Self { app, metrics, speed: Speed::default() }
+        Self { app, metrics, speed: Speed::default(), held: Mutex::default() }
     }
 
     /// The speed of this application's deliveries, including those of its siblings.
@@ -29,9 +34,11 @@ impl TimedApp {
         self.speed.clone()
     }
 
-    fn record(&self, elapsed: Duration, delivery: &Delivery<'_>) {
+    /// `held_for` is the time that the command first spent waiting for the handlers of earlier ones. That is their work,
+    /// which the queue must count although they have responded.
+    fn record(&self, elapsed: Duration, held_for: Duration, delivery: &Delivery<'_>) {
         self.metrics.record_delivery(elapsed, since(delivery.place.log_time));
-        self.speed.record(elapsed);
+        self.speed.record(held_for + elapsed);
     }
 }
 
@@ -47,9 +54,18 @@ impl App for TimedApp {
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let started = Instant::now();
-        let outcome = self.app.deliver(delivery).await?;
-        self.record(started.elapsed(), delivery);
-        Ok(outcome)
+        let result = self.app.deliver(delivery).await;
+        let position = delivery.place.position;
+        let mut held = self.held.lock();
+        let first = held.take().filter(|(command, _)| *command == position).map_or(started, |(_, time)| time);
+        match &result {
+            Ok(_) => self.record(started.elapsed(), started - first, delivery),
+            Err(error) if matches!(Refusal::of(error), Some(Refusal::Handlers(_))) => {
+                *held = Some((position, first))
+            }
+            Err(_) => {}
+        }
+        result
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
@@ -57,13 +73,18 @@ impl App for TimedApp {
         let response = self.app.deliver_batch(batch).await?;
         let elapsed = started.elapsed();
         for delivery in batch {
-            self.record(elapsed, delivery);
+            self.record(elapsed, Duration::ZERO, delivery);
         }
         Ok(response)
     }
 
     fn sibling(&self) -> Option<Arc<dyn App>> {
-        Some(Arc::new(Self { app: self.app.sibling()?, metrics: self.metrics.clone(), speed: self.speed() }))
+        Some(Arc::new(Self {
+            app: self.app.sibling()?,
+            metrics: self.metrics.clone(),
+            speed: self.speed(),
+            held: Mutex::default(),
+        }))
     }
 
     fn has_credentials(&self) -> bool {
