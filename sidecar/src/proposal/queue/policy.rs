@@ -10,6 +10,9 @@
 //! | Normal | The deliveries that fit in [`TARGET_DELAY`]. It grows with a request's wait, so that a backlog from other pods or producers cannot starve this pod. | Nothing |
 //! | Overload, which the [`Detector`] reports | What this pod gets resolved within [`TARGET_DELAY`], so that all pods together keep the log short | Requests that are too old when their turn comes |
 //!
+//! The speed is that of past commands, and the next ones may be much slower. Like TCP's, the window therefore grows only
+//! while it is in use: it is at most twice what recently resolved commands have needed.
+//!
 //! With keys, each key has its own window, and the number of keys with a slot is limited too. A few more slots are
 //! reserved for keys that have nothing outstanding.
 //!
@@ -125,6 +128,8 @@ pub(super) struct Policy<K> {
     enrichment: Option<Duration>,
     /// The entries that are or were in the queue. An overload is over when there are none.
     delayed: usize,
+    /// The largest part of the window that a recently resolved command was admitted into, and when it was resolved.
+    used: Option<(f64, Instant)>,
     detector: Detector,
 }
 
@@ -140,6 +145,7 @@ impl<K> Default for Policy<K> {
             enriching: 0,
             enrichment: None,
             delayed: 0,
+            used: None,
             detector: Detector::default(),
         }
     }
@@ -148,6 +154,9 @@ impl<K> Default for Policy<K> {
 impl<K: Copy + Eq + Hash> Policy<K> {
     /// Adds a request. It either has a slot at once, or [waits](Self::is_waiting).
     pub(super) fn arrive(&mut self, request: Request<K>, capacity: Capacity, now: Instant) -> Id {
+        if self.entries.is_empty() {
+            self.expire_use(now);
+        }
         let stage = self.first_stage(request.key, request.is_enriched, capacity, now);
         let id = self.next_id;
         self.next_id += 1;
@@ -243,10 +252,20 @@ impl<K: Copy + Eq + Hash> Policy<K> {
 
     /// Removes a command that the replica has resolved.
     pub(super) fn resolve(&mut self, id: Id, now: Instant) {
-        if let Some(Entry { was_queued: true, admitted: (since, load), .. }) = self.entries.get(&id) {
-            self.detector.record_resolution(now - *since, load + 1.0);
+        if let Some(&Entry { was_queued, admitted: (since, load), .. }) = self.entries.get(&id) {
+            if was_queued {
+                self.detector.record_resolution(now - since, load + 1.0);
+            }
+            self.expire_use(now);
+            if self.used.is_none_or(|(used, _)| used <= load + 1.0) {
+                self.used = Some((load + 1.0, now));
+            }
         }
         self.remove(id);
+    }
+
+    fn expire_use(&mut self, now: Instant) {
+        self.used.take_if(|(_, time)| now - *time > TARGET_DELAY);
     }
 
     /// Removes a request at any stage.
@@ -335,7 +354,9 @@ impl<K: Copy + Eq + Hash> Policy<K> {
             share.min(commands_within(TARGET_DELAY)).max(batch)
         } else {
             let allowance = waited.mul_f64(waited.div_duration_f64(AGING_TIME).powi(2));
-            commands_within(allowance.clamp(TARGET_DELAY, MAX_ALLOWANCE))
+            let allowance = allowance.clamp(TARGET_DELAY, MAX_ALLOWANCE);
+            let proven = self.used.map_or(0.0, |(used, _)| 2.0 * used).max(MIN_DELIVERIES * batch);
+            commands_within(allowance).min(proven * allowance.div_duration_f64(TARGET_DELAY))
         }
     }
 

@@ -147,10 +147,18 @@ fn batches_stay_full() {
 }
 
 #[test]
-fn distant_members_do_not_leave_the_application_idle() {
+fn distant_members_leave_the_application_idle_only_while_the_window_grows() {
     let report = Model { commit: 400, delivery: 50, ..Model::default() }.run(burst(256, 1).map(looping));
     assert_unharmed(&report);
-    assert_eq!(report.end, 400 + 4 * 256 * 50);
+    // The windows of 2, 4 and 8 commands leave gaps of 350, 250 and 50 ms.
+    assert_eq!(report.end, 400 + 650 + 4 * 256 * 50);
+}
+
+#[test]
+fn a_burst_of_slow_commands_after_cheap_ones_ends_with_its_traffic() {
+    let model = Model { delivery: 1000, earlier_delivery: Some(2), ..Model::default() };
+    let report = model.run(steady(90, 1, 3).map(impatient));
+    assert!(report.end <= 15_000, "{}", report.end);
 }
 
 #[test]

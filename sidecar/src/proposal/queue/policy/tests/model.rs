@@ -28,6 +28,8 @@ pub(super) struct Client {
 #[derive(Clone, Debug)]
 pub(super) struct Model {
     pub(super) delivery: u64,
+    /// The average delivery that the pods assume until the first one has finished, if that is not `delivery`.
+    pub(super) earlier_delivery: Option<u64>,
     pub(super) commit: u64,
     pub(super) batch: usize,
     pub(super) concurrency: usize,
@@ -39,7 +41,15 @@ pub(super) struct Model {
 
 impl Default for Model {
     fn default() -> Self {
-        Self { delivery: 100, commit: STEP, batch: 1, concurrency: 1, pause: 0..0, produced: Vec::new() }
+        Self {
+            delivery: 100,
+            earlier_delivery: None,
+            commit: STEP,
+            batch: 1,
+            concurrency: 1,
+            pause: 0..0,
+            produced: Vec::new(),
+        }
     }
 }
 
@@ -118,6 +128,7 @@ impl Run<'_> {
 
     fn capacity(&self) -> Capacity {
         let Model { delivery, batch, concurrency, .. } = *self.model;
+        let delivery = self.model.earlier_delivery.filter(|_| self.report.end == 0).unwrap_or(delivery);
         let is_working = !self.model.pause.contains(&self.time);
         Capacity { delivery: Duration::from_millis(delivery), batch, concurrency, is_working }
     }
