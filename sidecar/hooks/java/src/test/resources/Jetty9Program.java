@@ -36,6 +36,8 @@ public final class Jetty9Program extends AbstractHandler {
         } else if (List.of("/after", "/filter", "/throw").contains(route)) {
             response.getOutputStream().close();
             Gates.pass(path);
+        } else if (route.equals("/fetch")) {
+            response.getWriter().print(Programs.fetch(path));
         } else if (path.equals("/headers")) {
             response.getWriter().print(Collections.list(request.getHeaderNames()));
         } else if (path.equals("/async") && request.getDispatcherType() == DispatcherType.REQUEST) {

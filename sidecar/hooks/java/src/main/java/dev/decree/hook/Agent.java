@@ -1,6 +1,7 @@
 package dev.decree.hook;
 
 import dev.decree.hook.clients.ClassAddresses;
+import dev.decree.hook.clients.DirectCalls;
 import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Initialization;
@@ -8,6 +9,7 @@ import dev.decree.hook.command.MonotonicTime;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.handlers.Handlers;
 import dev.decree.hook.jdk.CollectionOrder;
+import dev.decree.hook.jdk.WrittenFiles;
 import dev.decree.hook.servers.Requests;
 import dev.decree.hook.support.Status;
 import java.io.File;
@@ -38,6 +40,8 @@ public final class Agent {
             }
             Requests.configure(new HookHeader(readToken(directory)), new Handlers(new File(directory, "handlers")));
             ClassAddresses.configure(new File(directory, "addresses"));
+            DirectCalls.configure(new File(directory, "status"));
+            WrittenFiles.configure(directory);
             Initialization.beginStartup();
             install(instrumentation);
         } catch (IOException

@@ -9,9 +9,17 @@ import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.MethodEdit;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.clients.ApacheClients;
+import dev.decree.hook.clients.ApacheRouting;
 import dev.decree.hook.clients.JdkClients;
+import dev.decree.hook.clients.JdkRedirects;
+import dev.decree.hook.clients.JdkRouting;
 import dev.decree.hook.clients.NettyClients;
 import dev.decree.hook.clients.OkHttp;
+import dev.decree.hook.clients.OkHttpRouting;
+import dev.decree.hook.clients.ReactorRouting;
+import dev.decree.hook.clients.Sockets;
+import dev.decree.hook.clients.UrlConnections;
+import dev.decree.hook.clients.VertxRouting;
 import dev.decree.hook.command.CallSites;
 import dev.decree.hook.command.Role;
 import dev.decree.hook.command.Scopes;
@@ -30,6 +38,7 @@ import dev.decree.hook.jdk.Timers;
 import dev.decree.hook.jdk.Tls;
 import dev.decree.hook.jdk.Waits;
 import dev.decree.hook.jdk.WallClock;
+import dev.decree.hook.jdk.WrittenFiles;
 import dev.decree.hook.libraries.BouncyCastle;
 import dev.decree.hook.libraries.Caffeine;
 import dev.decree.hook.libraries.Coroutines;
@@ -95,6 +104,7 @@ final class Rules {
         add(Rejections.rules());
         add(Stages.rules());
         add(Timers.rules());
+        add(WrittenFiles.rules());
     }
 
     private void addHttpRules() {
@@ -107,6 +117,15 @@ final class Rules {
         add(OkHttp.rules());
         add(ApacheClients.rules());
         add(NettyClients.rules());
+
+        add(JdkRouting.rules());
+        add(JdkRedirects.rules());
+        add(UrlConnections.rules());
+        add(OkHttpRouting.rules());
+        add(ApacheRouting.rules());
+        add(ReactorRouting.rules());
+        add(VertxRouting.rules());
+        add(Sockets.rules());
     }
 
     private void addLibraryRules() {

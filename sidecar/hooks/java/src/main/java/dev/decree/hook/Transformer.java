@@ -33,7 +33,7 @@ final class Transformer implements ClassFileTransformer {
         }
         uncovered.warnIfListed(name);
         try {
-            ClassFile file = new ClassFile(bytes);
+            ClassFile file = withBestEffortRules(bytes);
             edit(file, loader == null || loader == platformLoader);
             return file.isEdited() ? file.toBytes() : null;
         } catch (RuntimeException | LinkageError error) {
@@ -42,15 +42,31 @@ final class Transformer implements ClassFileTransformer {
         }
     }
 
+    /** Parses a class, and applies all of its best-effort rules or none. */
+    private ClassFile withBestEffortRules(byte[] bytes) {
+        ClassFile file = new ClassFile(bytes);
+        try {
+            applyRules(file, true);
+            return file;
+        } catch (RuntimeException error) {
+            Status.warn("the hook may not route, stream or report calls with this version of "
+                    + file.name().replace('/', '.') + ": " + error.getMessage());
+            return new ClassFile(bytes);
+        }
+    }
+
     private void edit(ClassFile file, boolean isInJdk) {
-        String name = file.name();
-        for (Rule rule : rules.forClass(name)) {
-            if (!rule.edit().applyTo(file) && rule.isRequired()) {
+        applyRules(file, false);
+        for (Edit edit : rules.generalEdits(file.name(), isInJdk)) {
+            edit.applyTo(file);
+        }
+    }
+
+    private void applyRules(ClassFile file, boolean isBestEffort) {
+        for (Rule rule : rules.forClass(file.name())) {
+            if (rule.isBestEffort() == isBestEffort && !rule.edit().applyTo(file) && rule.isRequired()) {
                 throw new IllegalArgumentException("it has no " + rule.edit());
             }
-        }
-        for (Edit edit : rules.generalEdits(name, isInJdk)) {
-            edit.applyTo(file);
         }
     }
 
@@ -67,7 +83,7 @@ final class Transformer implements ClassFileTransformer {
     /** A shaded copy is often some driver's private one. If it is the application's server, the probe still fails. */
     private boolean isNeeded(String name) {
         for (Rule rule : rules.forClass(name)) {
-            if (rule.className().equals(name)) {
+            if (rule.className().equals(name) && !rule.isBestEffort()) {
                 return true;
             }
         }

@@ -18,6 +18,8 @@ import org.junit.jupiter.api.Test;
 class FailureTest {
     private static final String ADAPTER = "org.apache.catalina.connector.CoyoteAdapter";
     private static final Path UNKNOWN_TOMCAT = Path.of("target/unknown-tomcat");
+    private static final String CHAIN = "okhttp3.internal.http.RealInterceptorChain";
+    private static final Path UNKNOWN_OKHTTP = Path.of("target/unknown-okhttp");
 
     @Test
     void aRuleThatDoesNotMatchFailsTheProbeAndCommandsWithItsCause() throws Exception {
@@ -41,6 +43,22 @@ class FailureTest {
                     Programs.await(replica.send("/values", Replica.header(1, 1)))
                             .statusCode());
         }
+    }
+
+    @Test
+    void aBestEffortRuleThatDoesNotMatchOnlyWarns() throws Exception {
+        Path source = Files.createDirectories(UNKNOWN_OKHTTP).resolve("RealInterceptorChain.java");
+        Files.writeString(
+                source,
+                "package okhttp3.internal.http; class RealInterceptorChain { void proceed(Request r) {} }"
+                        + " class Request {}");
+        assertEquals(
+                0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "--release", "17", source.toString()));
+        Replica replica = Replicas.second();
+        replica.read(() ->
+                new Loader().define(CHAIN, Files.readAllBytes(UNKNOWN_OKHTTP.resolve("RealInterceptorChain.class"))));
+        assertTrue(replica.output().contains("report calls with this version of " + CHAIN), replica.output());
+        assertEquals(204, replica.probe().statusCode());
     }
 
     @Test

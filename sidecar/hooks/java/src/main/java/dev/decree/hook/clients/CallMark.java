@@ -13,8 +13,8 @@ import java.util.Locale;
  */
 final class CallMark {
     static final String HEADER = "decree-command";
+    static final String UPSTREAMS = "/v1/upstreams/";
 
-    private static final String UPSTREAMS = "/v1/upstreams/";
     private static final String BARRIER = "/v1/barrier";
     private static final List<String> LOOPBACK_HOSTS = List.of("127.0.0.1", "localhost", "::1", "[::1]");
 

@@ -48,6 +48,8 @@ public final class NettyClients {
     /** Marks a request that is being written, and binds its channel to the current command. */
     public static void onRequest(Object pipeline, Object request) {
         BY_PIPELINE.put(pipeline, Scopes.continuation());
+        ReactorRouting.onRequest(pipeline, request);
+        Sockets.onNettyRequest(pipeline, request);
         Object address = Reflect.get(pipeline, "channel", "remoteAddress");
         boolean isForSidecar = CallMark.hasMarkedPath(Reflect.call(request, "uri")) && CallMark.isLocal(address);
         if (isForSidecar || CallMark.isOwnRead(address)) {

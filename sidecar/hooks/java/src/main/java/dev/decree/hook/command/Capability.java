@@ -28,7 +28,13 @@ public enum Capability {
     /** H2 writes each commit to its file at once. */
     IMMEDIATE_COMMITS(5),
     /** A command lasts until its handler ends, however long after the response that is. */
-    HANDLER_CALLS(6);
+    HANDLER_CALLS(6),
+    /** A request whose URL matches one of the command's routes goes to the sidecar. */
+    ROUTES(7),
+    /** A recorded response may arrive as a stream, of which each read returns one event or line. */
+    STREAMS(7),
+    /** A command's values reach the listeners of Vert.x's {@code succeededFuture} and {@code failedFuture}. */
+    COMPLETED_FUTURES(7);
 
     private final int firstGenerator;
 

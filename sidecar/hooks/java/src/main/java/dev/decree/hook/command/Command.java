@@ -11,10 +11,14 @@ public final class Command {
     static final String LOAD = "load";
     static final String READ = "read";
 
+    private static final int MAX_REQUEST_LENGTH = 500;
+
     private final int generator;
     private final String position;
     private final long logTime;
     private final boolean isRead;
+    private volatile String requestLine = "";
+    private volatile String routes;
     private volatile boolean isProlonged;
     private volatile boolean isFinished;
     private volatile long finishedAt;
@@ -49,6 +53,32 @@ public final class Command {
     /** Returns whether this is one of the sidecar's own requests during a replay, such as a health check. */
     public boolean isRead() {
         return isRead;
+    }
+
+    /**
+     * Records what the server has received.
+     *
+     * @param line the method, a space and the target. More may follow after another space.
+     * @param routesHeader the value of {@link HookHeader#ROUTES}, or null
+     */
+    public void describe(String line, String routesHeader) {
+        requestLine = line;
+        routes = routesHeader;
+    }
+
+    /** Returns {@code METHOD PATH} for a report: without the query, and in printable ASCII. */
+    public String request() {
+        String[] parts = requestLine.split("[ ?]", 3);
+        if (parts.length < 2) {
+            return "- -";
+        }
+        String request = (parts[0] + " " + parts[1]).replaceAll("[^ -~]", "_");
+        return request.substring(0, Math.min(request.length(), MAX_REQUEST_LENGTH));
+    }
+
+    /** Returns the value of {@link HookHeader#ROUTES}, or null if the command has no routes. */
+    public String routes() {
+        return isInLog() && has(Capability.ROUTES) ? routes : null;
     }
 
     /** Keeps the command's values after its response, until {@link #endHandler}. */

@@ -5,6 +5,8 @@ import java.util.HexFormat;
 /** Parses the {@code decree-hook} request header. The sidecar's {@code crds/wire/src/hook.rs} specifies its values. */
 public final class HookHeader {
     public static final String NAME = "decree-hook";
+    /** The header beside it that lists a command's routes. */
+    public static final String ROUTES = "decree-hook-routes";
     /** The generators that the response to the probe lists. */
     public static final String GENERATORS = "1,2,3,4,5,6,7";
 

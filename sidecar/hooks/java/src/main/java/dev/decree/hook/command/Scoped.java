@@ -3,7 +3,6 @@ package dev.decree.hook.command;
 import dev.decree.hook.support.Reflect;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
-import java.lang.reflect.Proxy;
 import java.util.concurrent.Callable;
 import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
@@ -81,8 +80,7 @@ public final class Scoped {
                 throw error.getCause();
             }
         };
-        Class<?> type = callback.getClass();
-        return Proxy.newProxyInstance(type.getClassLoader(), Reflect.publicInterfaces(type), handler);
+        return Reflect.proxy(callback, handler);
     }
 
     private static <T, E extends Throwable> T evaluate(Scope scope, Body<T, E> body) throws E {

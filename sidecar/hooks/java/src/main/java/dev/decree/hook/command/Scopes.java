@@ -64,6 +64,12 @@ public final class Scopes {
         return scope != null && scope.isLive() ? scope : null;
     }
 
+    /** Returns the command of the running code, or null unless it {@linkplain Command#isInLog is in the log}. */
+    public static Command loggedCommand() {
+        Scope scope = current();
+        return scope != null && scope.command().isInLog() ? scope.command() : null;
+    }
+
     /** Returns whether the running code belongs to a command with this capability. */
     public static boolean has(Capability capability) {
         return currentWith(capability) != null;

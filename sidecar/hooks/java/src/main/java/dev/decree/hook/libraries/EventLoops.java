@@ -11,6 +11,7 @@ import static dev.decree.hook.command.Scopes.scoped;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
 import dev.decree.hook.command.Scopes;
@@ -36,6 +37,7 @@ public final class EventLoops {
 
     public static List<Rule> rules() {
         Advice continued = replaceArgument(0, call(EventLoops.class, "bindContinuation", argument(0)));
+        Advice addToCompleted = before(call(EventLoops.class, "addListenerToCompleted", argument(0)));
         return List.of(
                 rule(EVENT_LOOP, "execute(Runnable, boolean)", continued),
                 rule(EVENT_LOOP, "doStartThread()", SUSPENDED),
@@ -49,6 +51,8 @@ public final class EventLoops {
                         "io/vertx/core/impl/future/FutureImpl",
                         "addListener(..)",
                         before(call(EventLoops.class, "addListener", argument(0)))),
+                optionalRule("io/vertx/core/impl/future/SucceededFuture", "addListener(..)", addToCompleted),
+                optionalRule("io/vertx/core/impl/future/FailedFuture", "addListener(..)", addToCompleted),
                 // The first is for Vert.x 4, and the second for 5.
                 rule(
                                 FUTURE_BASE,
@@ -68,6 +72,12 @@ public final class EventLoops {
 
     public static void addListener(Object listener) {
         LISTENERS.put(listener, Scopes.continuation());
+    }
+
+    public static void addListenerToCompleted(Object listener) {
+        if (Scopes.has(Capability.COMPLETED_FUTURES)) {
+            addListener(listener);
+        }
     }
 
     /** A listener runs in the command that added it. Another one may complete the future, by releasing a connection. */

@@ -52,7 +52,8 @@ public final class JdkServer {
                 rule(
                         PACKAGE + "Request",
                         "headers()",
-                        replaceResult(call(JdkServer.class, "takeHeader", field("is"), field("os")))),
+                        replaceResult(
+                                call(JdkServer.class, "takeHeader", field("startLine"), field("is"), field("os")))),
                 rule(
                         "com/sun/net/httpserver/Filter$Chain",
                         "doFilter(HttpExchange)",
@@ -70,18 +71,20 @@ public final class JdkServer {
     }
 
     /**
-     * Removes the header. The hook responds here, because the server would reject a path without a context.
+     * Removes the hook's headers. The hook responds here, because the server would reject a path without a context.
      *
      * @throws IOException after such a response, so that the server closes the connection
      */
-    public static Map<?, ?> takeHeader(Map<?, ?> headers, InputStream input, OutputStream output) throws IOException {
+    public static Map<?, ?> takeHeader(Map<?, ?> headers, String requestLine, InputStream input, OutputStream output)
+            throws IOException {
         Exchange exchange = EXCHANGE.get();
         if (exchange == null) {
             return headers;
         }
         Object connection = exchange.connection();
         Requests.begin(connection, first(headers.remove(HookHeader.NAME)));
-        Requests.admit(connection, JdkServer::isWorkerThread, exchange::clientPort);
+        Requests.noteRoutes(connection, first(headers.remove(HookHeader.ROUTES)));
+        Requests.admit(connection, JdkServer::isWorkerThread, exchange::clientPort, () -> requestLine);
         Reply reply = Requests.reply(connection);
         if (reply != null) {
             RawBody.discard(input, first(headers.get("content-length")), first(headers.get("transfer-encoding")));

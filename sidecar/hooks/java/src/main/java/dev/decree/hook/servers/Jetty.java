@@ -21,6 +21,7 @@ import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Scoped;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.Reflect;
 import java.io.IOException;
 import java.io.InputStream;
@@ -107,9 +108,14 @@ public final class Jetty {
                 rule("org/eclipse/jetty/ee11/servlet/ServletChannel", "handle()", inCall, inChannel));
     }
 
-    /** Returns whether the field is the hook's header. */
+    /** Returns whether the field is one of the hook's headers. */
     public static boolean takeHeader(Object connection, Object field) {
-        boolean isHookHeader = HookHeader.NAME.equalsIgnoreCase((String) Reflect.call(field, "getName"));
+        String name = (String) Reflect.call(field, "getName");
+        if (HookHeader.ROUTES.equalsIgnoreCase(name)) {
+            Requests.noteRoutes(connection, Reflect.call(field, "getValue"));
+            return true;
+        }
+        boolean isHookHeader = HookHeader.NAME.equalsIgnoreCase(name);
         Requests.begin(connection, isHookHeader ? Reflect.call(field, "getValue") : null);
         return isHookHeader;
     }
@@ -117,7 +123,7 @@ public final class Jetty {
     /** Up to Jetty 11, a request is always handled on a thread that may block. */
     public static void admitOnChannel(Object channel) {
         Object connection = connectionOfChannel(channel);
-        Requests.admit(connection, () -> true, () -> clientPort(connection));
+        Requests.admit(connection, () -> true, () -> clientPort(connection), () -> requestLine(channel));
     }
 
     /** Jetty 12 runs handlers on its selector threads if they all declare that they do not block. */
@@ -126,7 +132,7 @@ public final class Jetty {
         BooleanSupplier mayWait = () -> Reflect.get(channelState, "getServer", "getInvocationType")
                 .toString()
                 .equals("BLOCKING");
-        Requests.admit(connection, mayWait, () -> clientPort(connection));
+        Requests.admit(connection, mayWait, () -> clientPort(connection), () -> requestLine(channelState));
     }
 
     public static void enterChannelCall(Object channel) {
@@ -183,6 +189,11 @@ public final class Jetty {
         } catch (IOException ignored) {
             // The connection has failed, which Jetty finds out when it responds.
         }
+    }
+
+    private static String requestLine(Object channelOrState) {
+        Object request = BestEffort.call(channelOrState, "getRequest");
+        return BestEffort.call(request, "getMethod") + " " + BestEffort.get(request, "getHttpURI", "getPath");
     }
 
     private static int clientPort(Object connection) {

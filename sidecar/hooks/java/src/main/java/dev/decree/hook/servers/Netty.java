@@ -18,6 +18,7 @@ import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.handlers.Handler;
+import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.InstanceOf;
 import dev.decree.hook.support.Reflect;
 import dev.decree.hook.support.WeakIdentityMap;
@@ -64,7 +65,7 @@ public final class Netty {
                         before(call(Netty.class, "onWrite", pipeline, argument(0)))));
     }
 
-    /** Removes the header as a request leaves the decoder. Returns whether the message is not for the application. */
+    /** Removes the headers as a request leaves the decoder. Returns whether the message is not for the application. */
     public static boolean intercept(Object pipeline, Object message) {
         if (ANSWERED.get(pipeline) != null) {
             return true;
@@ -89,11 +90,19 @@ public final class Netty {
     private static void takeHeader(Object pipeline, Object request) {
         Object headers = Reflect.call(request, "headers");
         Object value = Reflect.call(headers, "get", HookHeader.NAME);
+        Object routes = Reflect.call(headers, "get", HookHeader.ROUTES);
+        if (routes != null) {
+            Reflect.call(headers, "remove", HookHeader.ROUTES);
+        }
         Requests.begin(pipeline, value);
         if (value != null) {
             Reflect.call(headers, "remove", HookHeader.NAME);
+            Requests.noteRoutes(pipeline, routes);
             Requests.admit(
-                    pipeline, () -> false, () -> Requests.portOf(Reflect.get(pipeline, "channel", "remoteAddress")));
+                    pipeline,
+                    () -> false,
+                    () -> Requests.portOf(Reflect.get(pipeline, "channel", "remoteAddress")),
+                    () -> BestEffort.call(request, "method") + " " + BestEffort.call(request, "uri"));
         }
     }
 

@@ -17,11 +17,13 @@ import dev.decree.hook.handlers.HandlerCalls;
 import dev.decree.hook.handlers.Handlers;
 import dev.decree.hook.handlers.Handlers.Admission;
 import dev.decree.hook.handlers.ProcessIdentity;
+import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.Status;
 import dev.decree.hook.support.WeakIdentityMap;
 import java.net.InetSocketAddress;
 import java.util.function.BooleanSupplier;
 import java.util.function.IntSupplier;
+import java.util.function.Supplier;
 
 /**
  * The sidecar's requests that are in progress.
@@ -32,6 +34,8 @@ import java.util.function.IntSupplier;
  */
 public final class Requests {
     private static final WeakIdentityMap<Request> REQUESTS = new WeakIdentityMap<>();
+    /** The routes header of each request that has not reached {@link #admit}. */
+    private static final WeakIdentityMap<String> ROUTES = new WeakIdentityMap<>();
 
     private static HookHeader header;
     private static Handlers handlers;
@@ -71,6 +75,11 @@ public final class Requests {
         REQUESTS.put(key, request);
     }
 
+    /** Records the value of the routes header, which may be null. It counts only if the request is a command. */
+    static void noteRoutes(Object key, Object headerValue) {
+        ROUTES.put(key, (String) headerValue);
+    }
+
     private static void receive(Request request, Message message) {
         if (Status.hasFailed()) {
             request.reply = Reply.unavailable();
@@ -84,9 +93,12 @@ public final class Requests {
 
     /**
      * Gives a command its scope and its handler, or a refusal. It has no effect on other requests, or the second time.
-     * See {@link Handlers#admit} for the parameters.
+     * See {@link Handlers#admit} for the other parameters.
+     *
+     * @param requestLine returns the method and the target, and may use {@link BestEffort}
      */
-    static void admit(Object key, BooleanSupplier mayWait, IntSupplier clientPort) {
+    static void admit(Object key, BooleanSupplier mayWait, IntSupplier clientPort, Supplier<String> requestLine) {
+        String routes = ROUTES.remove(key);
         Request request = REQUESTS.get(key);
         Delivery delivery = request == null ? null : request.pending;
         if (delivery == null) {
@@ -107,6 +119,7 @@ public final class Requests {
             request.handler = admission.handler();
         }
         Command command = delivery.scope().command();
+        command.describe(BestEffort.attempt(requestLine, ""), routes);
         if (request.handler != null && command.has(Capability.HANDLER_CALLS)) {
             request.handler.prolong(command);
         }

@@ -14,6 +14,7 @@ import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.Reflect;
 import dev.decree.hook.support.WeakIdentityMap;
 import java.lang.reflect.InvocationHandler;
@@ -58,16 +59,17 @@ public final class Tomcat {
                 rule(ASYNC_CONTEXT, "start(Runnable)", Tasks.BIND_RUNNABLE));
     }
 
-    /** Removes the header, and returns whether the hook has responded. */
+    /** Removes the hook's headers, and returns whether the hook has responded. */
     public static boolean intercept(Object request, Object response) {
         Object headers = Reflect.call(request, "getMimeHeaders");
-        Object value = Reflect.call(headers, "getHeader", HookHeader.NAME);
-        if (value != null) {
-            Reflect.call(headers, "removeHeader", HookHeader.NAME);
-        }
         CLIENT_PORTS.remove(request);
-        Requests.begin(request, value);
-        Requests.admit(request, () -> true, () -> Objects.requireNonNullElse(CLIENT_PORTS.get(request), 0));
+        Requests.begin(request, take(headers, HookHeader.NAME));
+        Requests.noteRoutes(request, take(headers, HookHeader.ROUTES));
+        Requests.admit(
+                request,
+                () -> true,
+                () -> Objects.requireNonNullElse(CLIENT_PORTS.get(request), 0),
+                () -> requestLine(request));
         Reply reply = Requests.reply(request);
         if (reply != null) {
             if (reply.isRefusal()) {
@@ -76,6 +78,20 @@ public final class Tomcat {
             reply.setOn(response);
         }
         return reply != null;
+    }
+
+    private static Object take(Object headers, String name) {
+        Object value = Reflect.call(headers, "getHeader", name);
+        if (value != null) {
+            Reflect.call(headers, "removeHeader", name);
+        }
+        return value;
+    }
+
+    /** Reads the target's bytes. Some versions would not decode a target that has been converted to a string. */
+    private static String requestLine(Object request) {
+        Object method = BestEffort.call(request, BestEffort.has(request, "getMethod") ? "getMethod" : "method");
+        return method + " " + BestEffort.get(request, "requestURI", "getByteChunk");
     }
 
     /** Takes the servlet request, which wraps the one that the hook knows. */

@@ -1,8 +1,10 @@
 package dev.decree.hook.support;
 
+import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
+import java.lang.reflect.Proxy;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
@@ -42,15 +44,24 @@ public final class Reflect {
      * @throws IllegalStateException if there is none. The hook has then {@linkplain Status#fail failed}.
      */
     public static Object call(Object target, String name, Object... arguments) {
-        for (Candidate candidate : METHODS.get(target.getClass()).getOrDefault(name, List.of())) {
-            if (accepts(candidate.parameters(), arguments)) {
-                return invoke(candidate.method(), target, arguments);
-            }
+        Method method = find(target, name, arguments);
+        if (method != null) {
+            return invoke(method, target, arguments);
         }
         String cause = "The Java hook does not support this version of "
                 + target.getClass().getName() + ": it has no method " + name + ".";
         Status.fail(cause);
         throw new IllegalStateException(cause);
+    }
+
+    /** Returns the first overload that accepts the arguments, or null. */
+    static Method find(Object target, String name, Object... arguments) {
+        for (Candidate candidate : METHODS.get(target.getClass()).getOrDefault(name, List.of())) {
+            if (accepts(candidate.parameters(), arguments)) {
+                return candidate.method();
+            }
+        }
+        return null;
     }
 
     /** Follows a chain of methods without parameters. */
@@ -60,6 +71,24 @@ public final class Reflect {
             value = call(value, getter);
         }
         return value;
+    }
+
+    /** Calls a method, and throws what it throws. */
+    public static Object forward(Object target, Method method, Object[] arguments) throws Exception {
+        try {
+            return method.invoke(target, arguments);
+        } catch (InvocationTargetException error) {
+            if (error.getCause() instanceof Error fatal) {
+                throw fatal;
+            }
+            throw (Exception) error.getCause();
+        }
+    }
+
+    /** Returns an object with the public interfaces of {@code original}, whose calls go to {@code calls}. */
+    public static Object proxy(Object original, InvocationHandler calls) {
+        Class<?> type = original.getClass();
+        return Proxy.newProxyInstance(type.getClassLoader(), publicInterfaces(type), calls);
     }
 
     /** Returns whether the name of a type or supertype ends with {@code suffix}. */
@@ -80,7 +109,7 @@ public final class Reflect {
                 && type.getModule().isExported(type.getPackageName());
     }
 
-    private static Set<Class<?>> supertypes(Class<?> type) {
+    static Set<Class<?>> supertypes(Class<?> type) {
         Set<Class<?>> found = new LinkedHashSet<>();
         for (Class<?> current = type; current != null; current = current.getSuperclass()) {
             found.add(current);
@@ -91,13 +120,15 @@ public final class Reflect {
         return found;
     }
 
-    private static boolean accepts(Class<?>[] parameters, Object[] arguments) {
+    static boolean accepts(Class<?>[] parameters, Object[] arguments) {
         if (parameters.length != arguments.length) {
             return false;
         }
         for (int i = 0; i < parameters.length; i++) {
-            Class<?> parameter = boxed(parameters[i]);
-            if (!parameter.isInstance(arguments[i])) {
+            boolean fits = arguments[i] == null
+                    ? !parameters[i].isPrimitive()
+                    : boxed(parameters[i]).isInstance(arguments[i]);
+            if (!fits) {
                 return false;
             }
         }
@@ -111,7 +142,7 @@ public final class Reflect {
         return type == boolean.class ? Boolean.class : type;
     }
 
-    private static Object invoke(Method method, Object target, Object[] arguments) {
+    static Object invoke(Method method, Object target, Object[] arguments) {
         try {
             return method.invoke(target, arguments);
         } catch (InvocationTargetException error) {

@@ -30,6 +30,7 @@ final class ContractServlet extends HttpServlet {
                 completeAtGate(request.startAsync(), path);
                 sendEmpty(response);
             }
+            case "/fetch" -> response.getWriter().print(Programs.fetch(path));
             case "/headers" -> response.getWriter().print(Collections.list(request.getHeaderNames()));
             case "/session" -> response.getWriter().print(request.getSession().getId());
             case "/async" -> {

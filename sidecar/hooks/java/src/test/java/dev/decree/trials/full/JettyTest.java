@@ -96,6 +96,7 @@ class JettyTest {
                     respond.run();
                     Gates.pass(path);
                 }
+                case "/fetch" -> Content.Sink.write(response, true, Programs.fetch(path), callback);
                 case "/headers" ->
                     Content.Sink.write(response, true, request.getHeaders().toString(), callback);
                 case "/async" -> CompletableFuture.runAsync(respond);

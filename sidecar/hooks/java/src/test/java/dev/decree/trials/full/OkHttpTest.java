@@ -3,13 +3,20 @@ package dev.decree.trials.full;
 import dev.decree.trials.support.ClientContract;
 import dev.decree.trials.support.Jvm;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.RoutingContract;
+import dev.decree.trials.support.StreamContract;
 import dev.decree.trials.support.Upstream;
 import java.io.IOException;
+import java.net.Proxy;
+import java.net.UnknownHostException;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import okhttp3.Call;
 import okhttp3.Callback;
+import okhttp3.ConnectionSpec;
 import okhttp3.OkHttpClient;
 import okhttp3.Request;
+import okhttp3.RequestBody;
 import okhttp3.Response;
 import org.junit.jupiter.api.Nested;
 
@@ -52,6 +59,44 @@ class OkHttpTest {
                 }
             });
             return Programs.await(result);
+        }
+    }
+
+    @Nested
+    class Routing extends RoutingContract {
+        Routing() {
+            super(Routing::post, true);
+        }
+
+        static String post() throws IOException {
+            OkHttpClient.Builder client =
+                    CLIENT.newBuilder().addNetworkInterceptor(chain -> chain.proceed(chain.request()));
+            if (proxy() != null) {
+                client.proxy(new Proxy(Proxy.Type.HTTP, proxy()));
+            }
+            if (url().startsWith("https")) {
+                client.connectionSpecs(List.of(ConnectionSpec.MODERN_TLS)).dns(host -> {
+                    throw new UnknownHostException(host);
+                });
+            }
+            Request.Builder request = new Request.Builder().url(url()).post(body(QUESTION));
+            HEADERS.forEach(request::header);
+            try (Response response = client.build().newCall(request.build()).execute()) {
+                return response.request().url() + " " + response.body().string();
+            }
+        }
+
+        // Version 3 has only this order of the parameters.
+        @SuppressWarnings("deprecation")
+        private static RequestBody body(String text) {
+            return RequestBody.create(null, text);
+        }
+    }
+
+    @Nested
+    class Streams extends StreamContract {
+        Streams() {
+            super(() -> reads(newCall(RoutingContract.url()).execute().body().byteStream()));
         }
     }
 

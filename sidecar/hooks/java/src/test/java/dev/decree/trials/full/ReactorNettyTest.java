@@ -1,6 +1,7 @@
 package dev.decree.trials.full;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.decree.trials.support.ClientContract;
 import dev.decree.trials.support.Gates;
@@ -8,8 +9,10 @@ import dev.decree.trials.support.HandlerContract;
 import dev.decree.trials.support.Jvm;
 import dev.decree.trials.support.Programs;
 import dev.decree.trials.support.Replica;
+import dev.decree.trials.support.RoutingContract;
 import dev.decree.trials.support.Upstream;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.time.Duration;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
@@ -23,6 +26,7 @@ import reactor.netty.http.server.HttpServerRequest;
 import reactor.netty.http.server.HttpServerResponse;
 import reactor.netty.resources.ConnectionProvider;
 import reactor.netty.resources.LoopResources;
+import reactor.netty.transport.ProxyProvider;
 
 class ReactorNettyTest {
     @Nested
@@ -70,6 +74,36 @@ class ReactorNettyTest {
         }
     }
 
+    @Nested
+    class Routing extends RoutingContract {
+        Routing() {
+            super(Routing::post, false);
+        }
+
+        @Override
+        protected boolean forwardsPlainRequestsToAProxy() {
+            return false;
+        }
+
+        static String post() {
+            InetSocketAddress proxy = proxy();
+            HttpClient client =
+                    HttpClient.create().followRedirect(true).headers(headers -> HEADERS.forEach(headers::set));
+            if (proxy != null) {
+                client = client.proxy(
+                        options -> options.type(ProxyProvider.Proxy.HTTP).socketAddress(proxy));
+            }
+            return client.post()
+                    .uri(url())
+                    .send((request, body) -> body.sendString(Mono.just(QUESTION)))
+                    .responseSingle((response, body) -> {
+                        assertTrue(response.resourceUrl().endsWith(response.uri()), response.uri());
+                        return body.asString().map(text -> response.resourceUrl() + " " + text);
+                    })
+                    .block(Jvm.PATIENCE);
+        }
+    }
+
     static final class Program {
         /** Connections take turns, so the few that follow one with a blocked event loop get other loops. */
         private static final int EVENT_LOOPS = 16;
@@ -98,6 +132,7 @@ class ReactorNettyTest {
             return switch (Gates.route(request.uri())) {
                 case "/open" -> Mono.just(Gates.open(request.uri()));
                 case "/pending" -> Mono.fromFuture(Gates.opening(request.uri()), true);
+                case "/fetch" -> Mono.just(Programs.fetch(request.uri()));
                 case "/headers" -> Mono.just(request.requestHeaders().names().toString());
                 case "/async" ->
                     Mono.delay(Duration.ofMillis(1))

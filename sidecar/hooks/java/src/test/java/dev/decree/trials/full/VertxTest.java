@@ -1,20 +1,32 @@
 package dev.decree.trials.full;
 
+import static dev.decree.trials.support.ScenarioServer.parameter;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
 import dev.decree.trials.support.ClientContract;
+import dev.decree.trials.support.FakeServer;
 import dev.decree.trials.support.Gates;
 import dev.decree.trials.support.HandlerContract;
 import dev.decree.trials.support.Programs;
 import dev.decree.trials.support.Replica;
+import dev.decree.trials.support.Replicas;
+import dev.decree.trials.support.RoutingContract;
+import dev.decree.trials.support.Scenario;
 import dev.decree.trials.support.Upstream;
 import io.vertx.core.Future;
 import io.vertx.core.Vertx;
 import io.vertx.core.http.HttpClient;
+import io.vertx.core.http.HttpClientOptions;
 import io.vertx.core.http.HttpClientResponse;
+import io.vertx.core.http.HttpMethod;
 import io.vertx.core.http.HttpServer;
 import io.vertx.core.http.HttpServerRequest;
 import io.vertx.core.http.PoolOptions;
 import io.vertx.core.http.RequestOptions;
+import io.vertx.core.net.ProxyOptions;
+import java.util.List;
 import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.Test;
 
 class VertxTest {
     private static final class Shared {
@@ -49,6 +61,61 @@ class VertxTest {
         }
     }
 
+    @Nested
+    class Routing extends RoutingContract {
+        Routing() {
+            super(Routing::post, false);
+        }
+
+        static String post() throws Exception {
+            HttpClientOptions settings = new HttpClientOptions();
+            if (proxy() != null) {
+                settings.setProxyOptions(new ProxyOptions().setHost("127.0.0.1").setPort(proxy().getPort()));
+            }
+            RequestOptions options = new RequestOptions()
+                    .setMethod(HttpMethod.POST)
+                    .setAbsoluteURI(url())
+                    .setFollowRedirects(true);
+            HEADERS.forEach(options::putHeader);
+            HttpClient client = Shared.VERTX.createHttpClient(settings);
+            try {
+                return await(client.request(options)
+                        .compose(request -> request.send(QUESTION).compose(Routing::describe)));
+            } finally {
+                client.close();
+            }
+        }
+
+        private static Future<String> describe(HttpClientResponse response) {
+            return response.body().map(body -> response.request().absoluteURI() + " " + body);
+        }
+    }
+
+    @Test
+    void fromGenerator7OnTheListenersOfACompletedFutureRunInTheCommand() throws Exception {
+        Scenario succeeded = () -> await(Future.succeededFuture().map(ignored -> Programs.values()));
+        Scenario failed = () -> await(Future.failedFuture("refused").otherwise(error -> Programs.values()));
+        for (Scenario scenario : List.of(succeeded, failed)) {
+            Replicas.assertLogTime(Replicas.assertDeterministic(scenario));
+            Replicas.assertRealTime(Replicas.first().commandOfGenerator(6, scenario));
+        }
+    }
+
+    @Test
+    void aTcpClientIsReported() throws Exception {
+        Replica replica = Replicas.withRoomForReports();
+        Scenario connect =
+                () -> await(Shared.VERTX.createNetClient().connect(Integer.parseInt(parameter("port")), "localhost"))
+                        .close();
+        try (FakeServer service = FakeServer.responding("")) {
+            replica.body(replica.send(replica.request(connect.path(), Replica.header(1, 1))
+                    .header("port", String.valueOf(service.port()))));
+            assertEquals(
+                    "tcp localhost " + service.port() + " GET " + connect.path() + "\n",
+                    replica.directCall("localhost", service.port()));
+        }
+    }
+
     static <T> T await(Future<T> result) throws Exception {
         return Programs.await(result.toCompletionStage().toCompletableFuture());
     }
@@ -67,6 +134,7 @@ class VertxTest {
             return switch (Gates.route(request.path())) {
                 case "/open" -> Future.succeededFuture(Gates.open(request.path()));
                 case "/pending" -> Future.fromCompletionStage(Gates.opening(request.path()));
+                case "/fetch" -> Future.succeededFuture(Programs.fetch(request.path()));
                 case "/headers" ->
                     Future.succeededFuture(request.headers().names().toString());
                 case "/async" ->

@@ -3,19 +3,22 @@ package dev.decree.trials.support;
 import static dev.decree.trials.support.Replica.LOG_TIME;
 import static dev.decree.trials.support.Replica.header;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 
 import java.io.IOException;
+import java.net.http.HttpRequest;
 import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
 /**
- * How running handlers block commands on every server. The program has two more routes, which use {@link Gates}:
+ * How running handlers block commands on every server. The program has three more routes. Two use {@link Gates}:
  *
  * <ul>
  *   <li>{@code /pending/GATE} returns to the server at once, and responds when the gate opens
  *   <li>{@code /open/GATE} opens the gate
+ *   <li>{@code /fetch/PORT} responds with {@link Programs#fetch}
  * </ul>
  */
 public abstract class HandlerContract extends AdmissionContract {
@@ -35,6 +38,26 @@ public abstract class HandlerContract extends AdmissionContract {
         }
         closedGates.clear();
         awaitRunning();
+    }
+
+    @Test
+    void aCommandHasOnlyItsOwnRoutesAndNamesItselfInAReport() throws Exception {
+        try (FakeServer sidecar = FakeServer.responding("recorded");
+                FakeServer service = FakeServer.responding("direct")) {
+            String routes = sidecar.address() + " llm=http://" + service.address();
+            String path = "/fetch/" + service.port();
+            for (String header : new String[] {Replica.header(1, Replica.LOG_TIME), null}) {
+                HttpRequest.Builder request = replica().request(path, header).header("decree-hook-routes", routes);
+                String body = replica().body(replica().send(request.POST(HttpRequest.BodyPublishers.noBody())));
+                assertEquals(header == null ? "direct" : "recorded", body);
+            }
+            assertNull(replica().directCall("127.0.0.1", service.port()));
+
+            assertEquals("direct", post(path + "?key=secret", Replica.header(2, Replica.LOG_TIME)));
+            assertEquals(
+                    "http " + service.address().replace(':', ' ') + " POST " + path + "\n",
+                    replica().directCall("127.0.0.1", service.port()));
+        }
     }
 
     @Test

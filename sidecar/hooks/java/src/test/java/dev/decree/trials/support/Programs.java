@@ -1,8 +1,12 @@
 package dev.decree.trials.support;
 
 import java.io.IOException;
+import java.io.InputStream;
+import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
 import java.time.Instant;
 import java.util.UUID;
 import java.util.concurrent.Future;
@@ -20,6 +24,16 @@ public final class Programs {
     /** Returns the time in milliseconds and a random ID, separated by a space. */
     public static String values() {
         return Instant.now().toEpochMilli() + " " + UUID.randomUUID();
+    }
+
+    /** Takes the target {@code /fetch/PORT}, and returns the body that this local port responds with. */
+    public static String fetch(String target) {
+        String url = "http://127.0.0.1:" + target.split("[/?]")[2] + "/";
+        try (InputStream body = URI.create(url).toURL().openStream()) {
+            return new String(body.readAllBytes(), StandardCharsets.UTF_8);
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
     }
 
     /** Reads the real monotonic clock, also in a command. The hook does not see a call by reflection. */

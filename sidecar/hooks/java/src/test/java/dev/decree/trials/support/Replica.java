@@ -12,6 +12,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -37,10 +38,16 @@ public final class Replica implements AutoCloseable {
 
     /** Starts {@code java} with these arguments. The program must call {@link Programs#serve}. */
     public Replica(String... arguments) throws Exception {
+        this(Map.of(), arguments);
+    }
+
+    /** Does the same with further environment variables. */
+    public Replica(Map<String, String> environment, String... arguments) throws Exception {
         directory = Jvm.newDirectory();
         ProcessBuilder java = Jvm.java(List.of(arguments));
         java.environment().put("JAVA_TOOL_OPTIONS", "\"-javaagent:" + installHook() + "\"");
         java.environment().put("DECREE_CLASS_ADDRESSES", Upstream.address());
+        java.environment().putAll(environment);
         process = java.redirectErrorStream(true)
                 .redirectOutput(directory.resolve("output").toFile())
                 .start();
@@ -145,6 +152,21 @@ public final class Replica implements AutoCloseable {
     /** Returns what the hook has reported for the sidecar. */
     public String status() throws IOException {
         return Files.readString(directory.resolve("status/loaded"));
+    }
+
+    /** Returns the path of one of the hook's reports. */
+    public Path statusFile(String name) {
+        return directory.resolve("status").resolve(name);
+    }
+
+    /** Returns the report of a direct call to this address, or null. */
+    public String directCall(String host, int port) throws IOException {
+        Path file = statusFile("direct-" + host + "_" + port);
+        return Files.exists(file) ? Files.readString(file) : null;
+    }
+
+    int directCallCount() {
+        return directory.resolve("status").toFile().list((parent, name) -> name.startsWith("direct-")).length;
     }
 
     /** Returns the records of handlers that the hook has written for the sidecar. */

@@ -5,11 +5,13 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.Map;
 
-/** Two {@link ScenarioServer}s that all tests share. They end with the tests' JVM. */
+/** The {@link ScenarioServer}s that all tests share. They end with the tests' JVM. */
 public final class Replicas {
     private static Replica first;
     private static Replica second;
+    private static Replica reporting;
 
     private Replicas() {}
 
@@ -26,6 +28,19 @@ public final class Replicas {
             second = Replica.of(ScenarioServer.class, "-XX:+UnlockExperimentalVMOptions", "-XX:hashCode=3");
         }
         return second;
+    }
+
+    /** Returns one that has not reported nearly as many direct calls as the hook can. It also lists written files. */
+    public static synchronized Replica withRoomForReports() throws Exception {
+        if (reporting != null && reporting.directCallCount() > 25) {
+            reporting.close();
+            reporting = null;
+        }
+        if (reporting == null) {
+            reporting = new Replica(
+                    Map.of("DECREE_REPORT_WRITES", "1"), "-cp", Jvm.CLASS_PATH, ScenarioServer.class.getName());
+        }
+        return reporting;
     }
 
     /**

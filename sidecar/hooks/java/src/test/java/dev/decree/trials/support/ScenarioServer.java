@@ -25,6 +25,8 @@ public final class ScenarioServer {
     public static final Random RANDOM = new Random();
     public static final SplittableRandom SPLITTABLE = new SplittableRandom();
 
+    private static final ThreadLocal<HttpExchange> EXCHANGE = new ThreadLocal<>();
+
     private static volatile double drawnAtStartup;
     private static volatile UUID idFromStartup;
 
@@ -48,9 +50,15 @@ public final class ScenarioServer {
         });
         server.createContext(
                 "/async", exchange -> CompletableFuture.runAsync(() -> respond(exchange, 200, Programs.values())));
+        server.createContext("/fetch", exchange -> respond(exchange, 200, Programs.fetch(path(exchange))));
         addGatedRoutes(server);
         server.start();
         Programs.serve(server.getAddress().getPort());
+    }
+
+    /** Returns a header of the request that runs a scenario on this thread, or null. */
+    public static String parameter(String name) {
+        return EXCHANGE.get().getRequestHeaders().getFirst(name);
     }
 
     public static double drawnAtStartup() {
@@ -90,6 +98,7 @@ public final class ScenarioServer {
     }
 
     private static void runScenario(HttpExchange exchange) {
+        EXCHANGE.set(exchange);
         try {
             respond(exchange, 200, Scenario.runAt(path(exchange)));
         } catch (ReflectiveOperationException | LinkageError error) {

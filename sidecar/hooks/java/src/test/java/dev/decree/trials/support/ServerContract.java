@@ -100,8 +100,11 @@ public abstract class ServerContract {
 
     @ParameterizedTest
     @ValueSource(strings = {Replica.TOKEN + " 4 1 1 " + Replica.TOKEN, Replica.TOKEN + " 9", "anything"})
-    void theApplicationNeverSeesTheHeader(String header) throws Exception {
-        String names = post("/headers", header).toLowerCase(Locale.ROOT);
+    void theApplicationNeverSeesTheHeaders(String header) throws Exception {
+        HttpRequest.Builder request =
+                replica.request("/headers", header).header("decree-hook-routes", "127.0.0.1:1 a=http://a.invalid");
+        String names = replica.body(replica.send(request.POST(HttpRequest.BodyPublishers.noBody())))
+                .toLowerCase(Locale.ROOT);
         assertTrue(names.contains("host"), names);
         assertFalse(names.contains("decree"), names);
     }
