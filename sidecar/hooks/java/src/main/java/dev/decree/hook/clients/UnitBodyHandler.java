@@ -35,7 +35,7 @@ final class UnitBodyHandler implements InvocationHandler {
                 || !(Proxy.getInvocationHandler(handler) instanceof UnitBodyHandler units)) {
             return result;
         }
-        return result.exceptionallyCompose(error -> units.subscriber == null ? result : units.outcome(error));
+        return result.exceptionallyCompose(error -> units.isStreaming() ? units.outcome(error) : result);
     }
 
     @Override
@@ -56,6 +56,10 @@ final class UnitBodyHandler implements InvocationHandler {
                     ? getBody(result, called)
                     : Reflect.forward(result, called, values);
         });
+    }
+
+    private boolean isStreaming() {
+        return subscriber != null && subscriber.isSubscribed();
     }
 
     private Object getBody(Object downstream, Method method) throws Exception {

@@ -28,6 +28,10 @@ final class UnitSubscriber implements Flow.Subscriber<List<ByteBuffer>>, Flow.Su
         this.units = units;
     }
 
+    boolean isSubscribed() {
+        return upstream != null;
+    }
+
     /** Completes when the subscriber has got the end or the error, or has canceled. */
     CompletableFuture<Void> finished() {
         return finished;
@@ -54,7 +58,7 @@ final class UnitSubscriber implements Flow.Subscriber<List<ByteBuffer>>, Flow.Su
 
     @Override
     public void onError(Throwable error) {
-        if (upstream == null) {
+        if (!isSubscribed()) {
             // The client can fail before it subscribes.
             fail(error);
         } else {
