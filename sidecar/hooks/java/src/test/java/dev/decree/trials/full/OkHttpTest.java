@@ -1,9 +1,17 @@
 package dev.decree.trials.full;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+
+import dev.decree.trials.full.shaded.io.opentelemetry.exporter.Exporter;
 import dev.decree.trials.support.ClientContract;
+import dev.decree.trials.support.FakeServer;
 import dev.decree.trials.support.Jvm;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.Replica;
+import dev.decree.trials.support.Replicas;
 import dev.decree.trials.support.RoutingContract;
+import dev.decree.trials.support.Scenario;
 import dev.decree.trials.support.StreamContract;
 import dev.decree.trials.support.Upstream;
 import java.io.IOException;
@@ -19,6 +27,7 @@ import okhttp3.Request;
 import okhttp3.RequestBody;
 import okhttp3.Response;
 import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.Test;
 
 class OkHttpTest {
     private static final OkHttpClient CLIENT =
@@ -97,6 +106,21 @@ class OkHttpTest {
     class Streams extends StreamContract {
         Streams() {
             super(() -> reads(newCall(RoutingContract.url()).execute().body().byteStream()));
+        }
+    }
+
+    @Test
+    void whatAnExporterEnqueuesIsNeitherRoutedNorReported() throws Exception {
+        Replica replica = Replicas.withRoomForReports();
+        Scenario export = () -> Exporter.export(() -> Enqueued.send(RoutingContract.url()));
+        try (FakeServer sidecar = FakeServer.responding("recorded");
+                FakeServer collector = FakeServer.responding("direct")) {
+            String origin = "http://" + collector.address();
+            String result = replica.body(replica.send(replica.request(export.path(), Replica.header(1, 1))
+                    .header("url", origin + "/v1/traces")
+                    .header("decree-hook-routes", sidecar.address() + " llm=" + origin)));
+            assertEquals("direct", result.split(" ")[0]);
+            assertNull(replica.directCall("127.0.0.1", collector.port()));
         }
     }
 

@@ -16,8 +16,10 @@ import dev.decree.trials.support.Upstream;
 import io.vertx.core.Future;
 import io.vertx.core.Vertx;
 import io.vertx.core.http.HttpClient;
+import io.vertx.core.http.HttpClientAgent;
 import io.vertx.core.http.HttpClientOptions;
 import io.vertx.core.http.HttpClientResponse;
+import io.vertx.core.http.HttpConnectOptions;
 import io.vertx.core.http.HttpMethod;
 import io.vertx.core.http.HttpServer;
 import io.vertx.core.http.HttpServerRequest;
@@ -31,7 +33,7 @@ import org.junit.jupiter.api.Test;
 class VertxTest {
     private static final class Shared {
         static final Vertx VERTX = Vertx.vertx();
-        static final HttpClient CLIENT = VERTX.createHttpClient(new PoolOptions().setHttp1MaxSize(1));
+        static final HttpClientAgent CLIENT = VERTX.createHttpClient(new PoolOptions().setHttp1MaxSize(1));
     }
 
     @Nested
@@ -114,6 +116,28 @@ class VertxTest {
                     "tcp localhost " + service.port() + " GET " + connect.path() + "\n",
                     replica.directCall("localhost", service.port()));
         }
+    }
+
+    @Test
+    void aRequestOfAnotherClientOnNettyIsReportedByItsHostHeader() throws Exception {
+        Replica replica = Replicas.withRoomForReports();
+        Scenario send = VertxTest::sendOnOwnConnection;
+        try (FakeServer service = FakeServer.responding("")) {
+            replica.body(replica.send(
+                    replica.request(send.path(), Replica.header(1, 1)).header("port", String.valueOf(service.port()))));
+            assertEquals("http plain.invalid 81 GET " + send.path() + "\n", replica.directCall("plain.invalid", 81));
+        }
+    }
+
+    /** Such a connection bypasses the part of Vert.x that the hook knows. */
+    private static Object sendOnOwnConnection() throws Exception {
+        HttpConnectOptions server =
+                new HttpConnectOptions().setHost("127.0.0.1").setPort(Integer.parseInt(parameter("port")));
+        return await(Shared.CLIENT
+                .connect(server)
+                .compose(connection -> connection.request())
+                .compose(
+                        request -> request.putHeader("Host", "plain.invalid:81").send()));
     }
 
     static <T> T await(Future<T> result) throws Exception {
