@@ -62,17 +62,7 @@ impl Upstreams {
         *current = next.collect();
     }
 
-    /// Sends `request` to upstream `name`. `target` is empty or starts with `/` or `?`.
-    pub(crate) async fn send(
-        &self,
-        name: &str,
-        target: &str,
-        request: Request<Body>,
-    ) -> Result<Response<Body>, Error> {
-        self.send_to(name, self.url(name, target)?, request).await
-    }
-
-    /// The URL of `target` in upstream `name`.
+    /// The URL of `target` in upstream `name`. `target` is empty or starts with `/` or `?`.
     pub(crate) fn url(&self, name: &str, target: &str) -> Result<Uri, Error> {
         client::resolve(&self.0.read().get(name).ok_or(Error::Unknown)?.0.config.settings.url, target)
     }

@@ -26,6 +26,8 @@ use super::pool::Pool;
 use super::sigv4::Signer;
 use crate::util::https::{self, HttpsClient};
 
+mod retry;
+
 /// Limit on the body of a response to an event. One that is read to its end keeps its connection.
 const EVENT_RESPONSE_BYTES: usize = 64 << 10;
 /// How long the body of a success is read, which nobody needs, and that of a failure, which is shown.

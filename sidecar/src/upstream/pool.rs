@@ -35,4 +35,10 @@ impl Pool {
         }
         client.clone()
     }
+
+    /// Replaces the connections, because one leads to a failed pod. Returns a client that opens a connection of its own.
+    pub(super) fn renew(&self) -> HttpsClient {
+        *self.current.lock() = (https::pooled(self.connector.clone()), Instant::now());
+        https::pooled(self.connector.clone())
+    }
 }

@@ -235,3 +235,21 @@ fn a_compressed_response_is_read_up_to_the_size_limit() {
     let refused = post(&group.all[0], "/c", &[], "");
     assert!(refused.status == 502 && refused.body.contains("more than"), "{refused:?}");
 }
+
+#[test]
+fn a_call_to_a_dying_pod_is_repeated_and_counts_once_for_the_breaker() {
+    let model = Model::start();
+    let rules = ["/dying", "/busy", "/dead", "/long"].map(|path| (path, json!([risk(path)])));
+    let group = replicating(1, &rules, &with_model(&model), |_| {});
+    let member = &group.all[0];
+    let send = |path: &str| post(member, path, &[JSON], "{}");
+    assert_eq!(send("/dying").body, r#"{"risk":4.10} taken"#);
+    // The application's own 503 is not repeated, and that of its sidecar only so often.
+    assert_eq!((send("/busy").status, model.calls().len()), (502, 5));
+    assert_eq!((send("/dead").status, model.calls().len()), (502, 17));
+    assert_eq!(send("/long").body, format!(r#"{{"risk":"{}"}} taken"#, "x".repeat(200 << 10)));
+    until("the breaker has counted four calls", || {
+        let upstream = &member.status()["upstreams"][0];
+        upstream["successes"] == 2 && upstream["failures"] == 2 && upstream["state"] == "closed"
+    });
+}

@@ -71,16 +71,20 @@ impl Caller<'_> {
             span.set("decree.upstream", || name.to_owned());
         }
         let traceparent = span.as_ref().map(|span| span.traceparent());
-        let request = self.request(traceparent.as_deref().or(parent), state);
-        let result = async { self.read(features.upstreams.send(name, target, request).await?).await }.await;
+        let mut request = self.request(traceparent.as_deref().or(parent), state);
+        let result = async {
+            let upstream = features.upstreams.add_headers(name, request.headers_mut())?;
+            self.read(upstream.send_with_retries(target, request).await?).await
+        }
+        .await;
         if let (Some(span), Err(error)) = (&mut span, &result) {
             span.fail(error);
         }
         result
     }
 
-    fn request(&self, traceparent: Option<&str>, tracestate: Option<&str>) -> Request<Body> {
-        let mut request = Request::new(Body::from(self.body.clone()));
+    fn request(&self, traceparent: Option<&str>, tracestate: Option<&str>) -> Request<Bytes> {
+        let mut request = Request::new(self.body.clone());
         *request.method_mut() = Method::POST;
         let headers = request.headers_mut();
         for name in [header::CONTENT_TYPE, header::ACCEPT] {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, Uri};
@@ -60,6 +61,16 @@ async fn respond(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap
         "/pair" => _ = shared.pair.wait().await,
         "/hang" => return std::future::pending().await,
         "/error" => return (StatusCode::INTERNAL_SERVER_ERROR, "{}").into_response(),
+        "/busy" => return problem(StatusCode::SERVICE_UNAVAILABLE, "about:blank"),
+        "/dead" => return problem(StatusCode::SERVICE_UNAVAILABLE, "urn:decree:problem:unavailable"),
+        "/dying" if number == 1 => return broken_body(),
+        "/dying" if number == 2 => {
+            return problem(StatusCode::BAD_GATEWAY, "urn:decree:problem:application-broke-off");
+        }
+        "/dying" if number == 3 => {
+            return problem(StatusCode::SERVICE_UNAVAILABLE, "urn:decree:problem:unavailable");
+        }
+        "/long" => return format!("\"{}\"", "x".repeat(200 << 10)).into_response(),
         "/missing" => return (StatusCode::NOT_FOUND, "{}").into_response(),
         "/text" => return "1, \"admin\": true".into_response(),
         "/huge" => return format!("\"{}\"", "x".repeat(1 << 20)).into_response(),
@@ -69,6 +80,15 @@ async fn respond(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap
         _ => {}
     }
     format!("{number}.10\n").into_response()
+}
+
+fn problem(status: StatusCode, kind: &str) -> Response {
+    (status, [("content-type", "application/problem+json")], json!({"type": kind}).to_string())
+        .into_response()
+}
+
+fn broken_body() -> Response {
+    Body::from_stream(futures::stream::iter([Ok("1"), Err(std::io::Error::other("killed"))])).into_response()
 }
 
 fn compressed(body: &str) -> Response {
