@@ -4,7 +4,9 @@
 //! entropy during a request, and only the runtime knows which request a thread or task is serving. Source files also
 //! work on any image and CPU. `sidecar/build.rs` embeds them from `sidecar/hooks/`.
 
+pub(crate) mod direct_calls;
 mod java;
+mod status_files;
 pub(crate) mod table;
 pub(crate) mod warnings;
 
@@ -31,7 +33,9 @@ const ADDRESSES: &str = "addresses";
 const STATUS: &str = "status";
 /// The report in [`STATUS`]: empty, or the reason why the hook cannot run.
 const LOADED: &str = "loaded";
-/// How many characters of that reason a message quotes.
+/// The list in [`STATUS`] of the files that commands have written.
+const WRITTEN: &str = "written";
+/// How many characters of the reason in [`LOADED`] a message quotes.
 const REASON_LENGTH: usize = 500;
 
 /// Writes the hook for `runtime` into `run`, the directory of the sidecar's Unix socket, and returns the hook's
@@ -59,7 +63,9 @@ pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
         create_directory(&directory.join(&language), 0o755)?;
         replace_file(&directory.join(&language).join(JAVA_JAR), &jar)?;
     }
-    warnings::clear(&directory.join(STATUS));
+    for prefix in [warnings::PREFIX, direct_calls::PREFIX] {
+        status_files::clear(&directory.join(STATUS), prefix);
+    }
     if !directory.join(HANDLERS).try_exists()? {
         replace_file(&directory.join(HANDLERS), &vec![0; table::FILE_BYTES])?;
     }
@@ -81,6 +87,12 @@ pub fn uninstall(run: &Path) -> io::Result<()> {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         result => result,
     }
+}
+
+/// Where the hook in `run` lists the files that commands write. See [`decree_wire::hook`].
+#[must_use]
+pub fn written_list(run: &Path) -> PathBuf {
+    run.join(DIRECTORY).join(STATUS).join(WRITTEN)
 }
 
 /// Tells the hook in `run`, if there is one, where this agent's proxy listens. `pod_ip` is the pod's own address.

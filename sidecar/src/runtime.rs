@@ -69,6 +69,8 @@ use crate::agent::shutdown::{Phase, StepInputs};
 use crate::backend::raft::member::LocalMember;
 use crate::config::watcher::Watch;
 use crate::config::{Config, Locations};
+use crate::hook::Installed;
+use crate::hook::direct_calls::DirectCalls;
 use crate::server::body::BodyBudget;
 use crate::server::file_budget::FileBudget;
 use crate::server::listener::{Limits, serve};
@@ -161,6 +163,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     features::configure(&agent).await;
     tasks.add("features", features::run(agent.clone(), stopped.clone()));
     tasks.add("crdts", agent.features().crdts.clone().run(locations.state.join(CRDT_DIR), stopped.clone()));
+    watch_direct_calls(&agent, &locations);
     start_listeners(&mut tasks, &agent, &locations, &proxy_threads.handle(), &stopped).await?;
     let probing = agent.clone();
     let probe_stop = stopped.clone();
@@ -193,6 +196,16 @@ pub fn run_blocking(config: Config) -> anyhow::Result<()> {
 /// Blocks until the sidecar of the pod with this UID has prepared the application's volume.
 pub fn wait_for_volume(volume: &Path, pod_uid: &str) {
     crate::snapshot::volume::wait_until_released(volume, pod_uid);
+}
+
+fn watch_direct_calls(agent: &Agent, locations: &Locations) {
+    let Some(hook) = Installed::find(&locations.run) else { return };
+    let listeners = [locations.api, locations.health, locations.replicate];
+    let ports = listeners.iter().map(|address| address.port()).chain(agent.pod().app_port).collect();
+    agent
+        .features()
+        .direct_calls
+        .get_or_init(|| DirectCalls::new(hook.status_directory(), ports, &agent.pod().ip));
 }
 
 async fn start_listeners(

@@ -343,6 +343,8 @@ pub mod reason {
     pub const HANDLER_OVERDUE: &str = "HandlerOverdue";
     /// The hook has found code that it cannot make deterministic, or that slows the class down.
     pub const HOOK_WARNING: &str = "HookWarning";
+    /// A command called a service without going through the sidecar.
+    pub const DIRECT_CALL: &str = "DirectCall";
     /// A command called a recorded upstream too late for the call to be recorded.
     pub const LATE_CALL: &str = "LateCall";
     /// The application responded with a server error to a command that the log records as a success.

@@ -7,7 +7,7 @@
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`], [`rollout`], [`resync`] |
-//! | Sidecar to operator | [`heartbeat`], [`comparison`], [`pacing`], [`issuance`] |
+//! | Sidecar to operator | [`heartbeat`], [`direct_call`], [`comparison`], [`pacing`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
 
 pub mod ancestor;
@@ -19,6 +19,7 @@ pub mod control;
 pub mod crdt;
 pub mod delivery;
 pub mod digest_ignore;
+pub mod direct_call;
 pub mod document;
 pub mod entropy;
 pub mod entry;

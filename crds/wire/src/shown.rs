@@ -15,6 +15,16 @@ pub fn truncate(text: &str) -> String {
     }
 }
 
+/// Replaces the segments of a path or a pointer that are numbers or IDs with `*`.
+#[must_use]
+pub fn with_wildcards(path: &str) -> String {
+    let varies = |segment: &str| {
+        let digits = segment.bytes().filter(u8::is_ascii_digit).count();
+        digits > 0 && digits == segment.len() || digits >= 3 && segment.len() >= 12
+    };
+    path.split('/').map(|segment| if varies(segment) { "*" } else { segment }).collect::<Vec<_>>().join("/")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

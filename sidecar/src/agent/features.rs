@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use decree_wire::direct_call::DirectCall;
 use decree_wire::document::Document;
 use decree_wire::document::extensions::Overload;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
@@ -27,6 +28,7 @@ use crate::features::handover::wiring::HandoverSlot;
 use crate::features::subscriptions::Subscriptions;
 use crate::features::subscriptions::webhooks::Webhooks;
 use crate::features::subscriptions::wiring::AgentHost;
+use crate::hook::direct_calls::{self, DirectCalls};
 use crate::proposal::{RateLimit, WriteGate};
 use crate::replica::Handle;
 use crate::snapshot::retention::Retention;
@@ -46,6 +48,8 @@ pub(crate) struct Features {
     pub(crate) calls: OnceLock<Arc<Calls>>,
     /// Set once the log is open, if the engine starts from an export.
     pub(crate) import: OnceLock<Import>,
+    /// Set at startup, if the application has a hook.
+    pub(crate) direct_calls: OnceLock<DirectCalls>,
     pub(crate) write_gate: WriteGate,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
@@ -107,6 +111,16 @@ impl Features {
 
     pub(crate) fn subscription_reports(&self) -> Vec<SubscriptionReport> {
         self.subscriptions.state().reports()
+    }
+
+    /// The addresses that the commands of `class` have called directly, and that its settings do not accept.
+    pub(crate) fn direct_calls(&self, class: &str, replica: &Handle) -> Vec<DirectCall> {
+        let Some((calls, updates)) = self.direct_calls.get().zip(self.extensions.get()) else {
+            return Vec::new();
+        };
+        let accepted = updates.borrow().extensions.allow_direct.get(class).cloned().unwrap_or_default();
+        let upstreams = self.upstreams.base_urls();
+        calls.current(&direct_calls::Settings { accepted, upstreams, routes: replica.log().routes() })
     }
 
     pub(crate) fn max_lag(&self) -> Option<Duration> {

@@ -30,6 +30,9 @@ rows! {
     Deleting [Warning]
         "The operator cannot delete the topics of a deleted engine."
         "Restore its access, or wait two minutes until it gives up.";
+    DirectCall [Relayed, SharedCondition, Warning, Final]
+        "A command calls a service without the sidecar, so every replica and every replay repeats the call."
+        "Record the call, or accept its address with `app.deterministic.allowDirect`.";
     DocumentRefused []
         "The sidecar refused a new configuration, and keeps its last valid one."
         "Restart the pod if its sidecar is outdated.";
@@ -99,6 +102,9 @@ rows! {
     ProtocolLevelPending [Warning, FailsProduction]
         "Some pods lack the protocol level of a configured feature."
         "Restart them.";
+    ReceivesOwnCalls [SharedCondition, Warning]
+        "A class receives the commands of a class that it can call, so a call could repeat without end."
+        "Set the calling class's `receive`.";
     Recovered [Warning]
         "The group once recovered from a lost quorum, and lost the writes that the message names."
         "Send those commands again. The condition is permanent.";

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use decree_wire::command::Command;
+use decree_wire::hook::route::Routes;
 use decree_wire::key::Key;
 use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
 use tokio::sync::watch;
@@ -64,6 +65,11 @@ impl LogView<'_> {
             && self.settings().is_some_and(|settings| {
                 settings.class.extensions.recorded.iter().any(|name| name == upstream)
             })
+    }
+
+    /// The prefixes under which the hook routes the class's calls, at the replica's position.
+    pub(crate) fn routes(&self) -> Routes {
+        self.settings().map(|settings| settings.class.extensions.routed.clone()).unwrap_or_default()
     }
 
     /// The counters and sets in the log, up to the replica's position.

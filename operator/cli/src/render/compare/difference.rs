@@ -5,6 +5,7 @@ use std::fmt;
 
 use decree_sidecar::mask;
 use decree_wire::json_order;
+pub(crate) use decree_wire::shown::with_wildcards;
 use serde_json::Value;
 
 use super::json::Json;
@@ -70,15 +71,6 @@ impl fmt::Display for Place {
             Self::Header(name) | Self::OtherHeader(name) => write!(f, "header {name}"),
         }
     }
-}
-
-/// Replaces the segments of a path or a pointer that are numbers or IDs with `*`.
-pub(crate) fn with_wildcards(path: &str) -> String {
-    let varies = |segment: &str| {
-        let digits = segment.bytes().filter(u8::is_ascii_digit).count();
-        digits > 0 && digits == segment.len() || digits >= 3 && segment.len() >= 12
-    };
-    path.split('/').map(|segment| if varies(segment) { "*" } else { segment }).collect::<Vec<_>>().join("/")
 }
 
 /// If the statuses differ, that is the only difference.

@@ -63,7 +63,7 @@ pub(super) fn agents(
         suspect: count(suspect.len()),
         slowest: slowest(&live),
     };
-    let diverged = view.agreement.iter().filter_map(|(class, agreement)| diverged(class, agreement));
+    let diverged = view.agreement.iter().filter_map(|(class, agreement)| diverged(class, agreement, &live));
     AgentSummary {
         agents,
         head: live.iter().filter_map(|heartbeat| heartbeat.head).max().map(|head| number(head.0)),
@@ -228,7 +228,7 @@ fn feature_warning(views: &[&AgentView], reason: &'static str) -> Option<Alert> 
     Some(Alert { reason, message: format!("{} Reported by {pods}.", first.message) })
 }
 
-fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
+fn diverged(class: &str, agreement: &Agreement, live: &[&Heartbeat]) -> Option<Alert> {
     let Agreement::Diverged { position, groups, difference } = agreement else { return None };
     let group = |(hash, pods): &(String, Vec<String>)| {
         let pods = pods::format_names(pods.iter().map(String::as_str));
@@ -270,7 +270,14 @@ fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
             (format!("produced different outcomes at or before position {position}"), responses)
         }
     };
-    let message = format!("Agents of class {class} {what}: {}. {advice}", groups.join(", "));
+    let mut troubles =
+        live.iter().filter(|heartbeat| heartbeat.class == class).flat_map(|heartbeat| &heartbeat.troubles);
+    let suspect = if troubles.any(|trouble| trouble.reason == reason::DIRECT_CALL) {
+        "Suspect the call that DirectCall names first, because each pod gets its own answer. "
+    } else {
+        ""
+    };
+    let message = format!("Agents of class {class} {what}: {}. {suspect}{advice}", groups.join(", "));
     Some(Alert { reason: "Diverged", message })
 }
 
@@ -498,6 +505,17 @@ mod tests {
         assert!(summary.alerts[0].message.contains("class two"));
         assert!(summary.alerts[0].message.contains("x has aaaaaaaa, y has b"));
         assert!(summary.alerts[0].message.contains("at or before position 7"));
+    }
+
+    #[test]
+    fn a_direct_call_is_the_first_suspect_of_a_divergence_in_its_class() {
+        let troubles = vec![Trouble { reason: reason::DIRECT_CALL.into(), message: String::new() }];
+        let heartbeat = Heartbeat { class: "one".into(), troubles, ..suspect::example("a") };
+        let agreement =
+            Agreement::Diverged { position: Position(7), groups: Vec::new(), difference: Difference::Digest };
+        let is_named =
+            |class| diverged(class, &agreement, &[&heartbeat]).unwrap().message.contains("DirectCall");
+        assert!(is_named("one") && !is_named("two"));
     }
 
     #[test]
