@@ -21,11 +21,13 @@ mod class;
 pub(crate) mod features;
 mod import;
 mod keys;
+mod own_calls;
 pub(crate) mod pod;
 mod schedules;
 mod snapshots;
 mod subscriptions;
 
+pub use own_calls::{leads_to, own_call_warnings};
 pub use schedules::schedule_warnings;
 pub use subscriptions::{enrichment_warnings, subscription_warning};
 

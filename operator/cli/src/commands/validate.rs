@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use decree_crds::DecisionEngine;
 use decree_crds::engine::schedules::Schedule;
+use decree_operator::model::validate::own_call_warnings;
 use decree_wire::schedule::Timetable;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -117,6 +118,7 @@ fn passes(findings: &[Finding]) -> bool {
 fn verdict(object: &Object, check: impl Fn(&DecisionEngine) -> Vec<Finding>) -> Verdict<'_> {
     let engine = (object.kind() == ENGINE).then(|| object.engine()).and_then(Result::ok);
     let findings = engine.as_ref().map(check);
+    let own_calls = engine.as_ref().map(own_call_warnings).unwrap_or_default();
     let spec = engine.map(|engine| engine.spec);
     Verdict {
         findings: findings.unwrap_or_default(),
@@ -124,7 +126,7 @@ fn verdict(object: &Object, check: impl Fn(&DecisionEngine) -> Vec<Finding>) -> 
         kind: object.kind(),
         name: object.name(),
         errors: if spec.is_some() { Vec::new() } else { object.errors() },
-        warnings: spec.iter().flat_map(manifest::warnings).collect(),
+        warnings: spec.iter().flat_map(manifest::warnings).chain(own_calls).collect(),
         schedules: spec.iter().flat_map(|spec| &spec.schedules).filter_map(upcoming).collect(),
     }
 }

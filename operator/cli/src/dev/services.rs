@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use decree_crds::engine::agents::Service;
-use url::{Position, Url};
+use decree_operator::model::validate::{leads_to, own_call_warnings};
+use http::Uri;
 
 use super::options::Options;
 use super::spec::LocalSpec;
@@ -11,32 +11,21 @@ use super::spec::LocalSpec;
 /// Points each upstream that names a class's `replicate.service` to that class's front. `fronts` has one address for
 /// each class. Call this while the engine still has the manifest's namespace.
 pub(super) fn resolve(spec: &mut LocalSpec, fronts: &[SocketAddr], options: &Options) {
+    spec.notices.extend(own_call_warnings(&spec.engine).iter().map(|text| format!("warning: {text}")));
     let namespace = spec.engine.metadata.namespace.as_deref();
     for upstream in &mut spec.engine.spec.upstreams {
         if options.run_upstream.iter().any(|flag| flag.name == upstream.name) {
             continue;
         }
-        let Ok(url) = Url::parse(&upstream.url) else { continue };
+        let Ok(url) = upstream.url.parse::<Uri>() else { continue };
         for (agent, front) in spec.engine.spec.agents.iter().zip(fronts) {
             let service = agent.replicate.as_ref().and_then(|replicate| replicate.service.as_ref());
             if service.is_some_and(|service| leads_to(&url, service, namespace)) {
-                upstream.url = format!("http://{front}{}", &url[Position::BeforePath..]);
+                upstream.url = format!("http://{front}{}", url.path());
                 spec.notices.push(format!("upstream {} leads to class {}", upstream.name, agent.class));
             }
         }
     }
-}
-
-fn leads_to(url: &Url, service: &Service, namespace: Option<&str>) -> bool {
-    let labels: Vec<_> = url.host_str().unwrap_or_default().trim_end_matches('.').split('.').collect();
-    let has_name = match labels[..] {
-        [name] => name == service.name,
-        [name, scope] | [name, scope, "svc"] | [name, scope, "svc", "cluster", "local"] => {
-            name == service.name && Some(scope) == namespace
-        }
-        _ => false,
-    };
-    has_name && url.scheme() == "http" && url.port_or_known_default().map(i32::from) == Some(service.port)
 }
 
 #[cfg(test)]

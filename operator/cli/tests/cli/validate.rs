@@ -205,3 +205,17 @@ fn a_subscription_to_an_enriching_rule_is_valid_with_a_warning() {
     assert_eq!(code, 0, "{out}{error}");
     assert!(out.contains("warning: spec.subscriptions[again]") && out.contains("recorded calls"), "{out}");
 }
+
+#[test]
+fn a_class_that_would_receive_its_own_calls_gets_a_warning() {
+    let billing = "  - {class: billing, app: {port: 8000}, replicate: {service: {name: billing}, \
+                   rules: [{methods: [POST], pathPrefix: /}]}}\n  \
+                   upstreams: [{name: billing, url: 'http://billing', record: true}]\n";
+    let (code, out, error) = validate(format!("{ENGINE}{billing}"));
+    assert!(
+        code == 0 && out.contains("warning: spec.agents[credit]") && out.contains("receive: {}"),
+        "{out}{error}"
+    );
+    let (_, out, _) = validate(format!("{ENGINE}    receive: {{}}\n{billing}"));
+    assert_eq!(out, "a.yaml: DecisionEngine credit is valid\n");
+}

@@ -30,7 +30,7 @@ pub use super::observed::agents;
 use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
 use crate::model::spec::Engine;
-use crate::model::validate::{enrichment_warnings, schedule_warnings};
+use crate::model::validate::{enrichment_warnings, own_call_warnings, schedule_warnings};
 use crate::remediation::detector::heartbeats::HeartbeatSettings;
 
 /// Plans one round for an engine whose workloads are unknown.
@@ -60,6 +60,7 @@ pub(super) fn plan_with_rollouts(
     plan.alerts.extend(import::pending(fetched));
     plan.alerts.extend(spec_alert("ScheduleSuspect", schedule_warnings(&fetched.object.spec), "; "));
     plan.alerts.extend(spec_alert("EnrichSkipped", enrichment_warnings(&fetched.object.spec), " "));
+    plan.alerts.extend(spec_alert("ReceivesOwnCalls", own_call_warnings(&fetched.object), " "));
     plan.alerts.extend_from_slice(&rollouts.alerts);
     secret::plan(engine, fetched, backend.as_ref(), log, &locations, rollouts, &mut plan);
     services::plan(engine, fetched, &mut plan);
@@ -197,6 +198,24 @@ mod tests {
         };
         assert!(is_reported(&state));
         state.object.spec.subscriptions.clear();
+        assert!(!is_reported(&state));
+    }
+
+    #[test]
+    fn a_class_that_receives_its_own_calls_is_reported_until_it_has_a_filter() {
+        let replicate =
+            json!({"service": {"name": "b"}, "rules": [{"methods": ["POST"], "pathPrefix": "/"}]});
+        let spec = json!({
+            "upstreams": [{"name": "b", "url": "http://b", "record": true}],
+            "agents": [{"class": "a", "app": {"port": 80}}, {"class": "b", "app": {"port": 80}, "replicate": replicate}],
+        });
+        let mut state = fetched(None);
+        state.object.spec = serde_json::from_value(spec).unwrap();
+        let is_reported = |state: &Fetched| {
+            plan(&example(), state).alerts.iter().any(|alert| alert.reason == "ReceivesOwnCalls")
+        };
+        assert!(is_reported(&state));
+        state.object.spec.agents[0].receive = Some(Default::default());
         assert!(!is_reported(&state));
     }
 
