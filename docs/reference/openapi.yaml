@@ -960,6 +960,7 @@ components:
         | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A new pod is `prepared` once it has fetched the newest snapshot. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
         | `withoutKey` | Commands that [had no key](keys.md#requests-without-a-key): for each `reason` and `rule` (an index from 0), a `message`, their `count` and the latest `position`. |
         | `uncheckedCredentials` | In a class without `authorize`, the credential headers that were removed from commands whose status showed no denial. |
+        | `directCalls` | The addresses of [direct calls](../how-to/direct-calls.md): for each, the `scheme`, `host` and `port`, a command's `route`, and any `upstream` and `matchUrl` at that address. |
         | `instance` | A number that changes when the application restarts. A request for a resync names it. |
         | `resyncObstacle` | Why a resync cannot take this agent's state now, if it cannot |
         | `document` | The sidecar configuration: whether it is loaded (`known`), its error (`trouble`), and the log's `topic` and `topicId`. |

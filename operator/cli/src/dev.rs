@@ -25,6 +25,7 @@ mod agent;
 mod certificates;
 pub(crate) mod child;
 mod class;
+mod class_flags;
 mod compare;
 mod configuration;
 mod console;
@@ -32,6 +33,7 @@ mod correction;
 mod credentials;
 mod defaults;
 pub(crate) mod deployed;
+mod direct_calls;
 mod exit_check;
 mod filtered;
 mod front;
@@ -86,14 +88,15 @@ pub(crate) async fn run(mut options: Options) -> Result<()> {
     let chosen = defaults::choose(&mut options);
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let line = CommandLine::new(words, options.command.len(), &chosen);
-    let has_manifest = !options.filename.is_empty();
+    class_flags::Scope::new(options.run.len(), !options.replicate.is_empty(), options.class.clone())
+        .install();
     if !chosen.is_empty() {
         let flags = correction::join(&chosen).unwrap_or_default();
         console::announce(&format!("using {flags}; to choose for yourself, pass --replicate"));
     }
     let result = Box::pin(run_with(options, &line)).await;
     console::repeat_findings();
-    if let Some(corrected) = line.corrected(has_manifest) {
+    if let Some(corrected) = line.corrected() {
         console::announce(&format!("To follow the advice above, run:\n  {corrected}"));
     }
     result
@@ -217,7 +220,8 @@ impl Run<'_> {
             export.upload(agent.api, &agent.config_dir()).await?;
             self.state.finish_import()?;
         }
-        monitor::run(self.classes, self.upstreams, self.state, self.configuration.settings(), checks).await;
+        let Self { classes, upstreams, state, configuration, spec, .. } = *self;
+        monitor::run(classes, upstreams, state, &spec.engine.spec, configuration.settings(), checks).await;
         Ok(())
     }
 
@@ -251,6 +255,7 @@ impl Run<'_> {
         let Self { options, classes, configuration, .. } = *self;
         monitor::wait_for_history(self.agents).await;
         subscriptions::drain(classes, &self.spec.engine).await;
+        monitor::report_last_calls(classes, &self.spec.engine.spec).await;
         checks.finish().await;
         let checked = if options.check_replay {
             let canceled = signaled_with(!self.hands_over())?;

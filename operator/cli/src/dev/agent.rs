@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail};
+use decree_wire::direct_call::DirectCall;
 use serde::Serialize;
 use tokio::sync::Notify;
 
@@ -70,6 +71,9 @@ pub(super) struct Agent {
     /// The position of the snapshot that the application was restored from.
     #[serde(skip)]
     pub(super) restored: Rc<Cell<Option<u64>>>,
+    /// The direct calls in the sidecar's latest status.
+    #[serde(skip)]
+    pub(super) direct_calls: Rc<RefCell<Vec<DirectCall>>>,
     /// Makes the supervisor compare the files before and after it next stops the application, which must be idle.
     #[serde(skip)]
     pub(super) checks_exit: Cell<bool>,
@@ -116,6 +120,7 @@ impl Agent {
                 reorders: Cell::new(false),
                 restore_before: Cell::default(),
                 restored: Rc::default(),
+                direct_calls: Rc::default(),
                 checks_exit: Cell::new(false),
                 saved_at_exit: Cell::new(false),
                 replay_refusal: OnceCell::new(),

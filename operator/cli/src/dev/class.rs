@@ -1,6 +1,7 @@
 //! One class of a run: its agents, their front address and their latest statuses.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub(super) struct Class<'a> {
     pub(super) ready_at: OnceCell<u64>,
     /// The request that the agents have, until it completes.
     pub(super) resync: RefCell<Option<Resync>>,
+    /// The addresses whose direct calls have been reported.
+    pub(super) direct_addresses: RefCell<BTreeSet<String>>,
     is_only_class: bool,
 }
 
@@ -50,6 +53,7 @@ impl<'a> Class<'a> {
             statuses: watch::Sender::new(vec![None; agents.len()]),
             ready_at: OnceCell::new(),
             resync: RefCell::default(),
+            direct_addresses: RefCell::default(),
             is_only_class: agents.len() == all.len(),
         }
     }

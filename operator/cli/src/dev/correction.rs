@@ -3,10 +3,10 @@
 use std::sync::{Mutex, PoisonError};
 
 /// Advice has its flags on a line of their own, which begins like this.
-const ADVICE_PREFIX: &str = "  --";
+pub(super) const ADVICE_PREFIX: &str = "  --";
 const MAX_FLAGS: usize = 64;
 /// These are meant for one run, so they are repeated only if they are advised again.
-const ONE_TIME: [&str; 1] = ["--reset"];
+const ONE_TIME: [&str; 3] = ["--reset", "--skip", "--accept-replay"];
 /// A new value of these replaces the old one.
 const SINGLE_VALUED: [&str; 3] = ["--deterministic", "--state-check", "--start-timeout"];
 
@@ -45,11 +45,9 @@ impl CommandLine {
         Self { flags: chosen.iter().cloned().chain(own).collect(), command }
     }
 
-    /// `None` if nothing new was advised. A manifest has its own rules, so `--replicate` cannot be added to one.
-    pub(super) fn corrected(&self, has_manifest: bool) -> Option<String> {
-        let mut advised = ADVISED.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        advised.retain(|flag| !has_manifest || flag[0] != "--replicate");
-        self.with(advised)
+    /// `None` if nothing new was advised.
+    pub(super) fn corrected(&self) -> Option<String> {
+        self.with(ADVISED.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     fn with(&self, mut advised: Vec<Flag>) -> Option<String> {
@@ -110,6 +108,14 @@ mod tests {
         assert_eq!(
             corrected("decree dev node dev", "--first-pod").unwrap(),
             "decree dev --replicate 'POST /' --first-pod -- node dev"
+        );
+    }
+
+    #[test]
+    fn flags_that_conflict_with_a_reset_are_not_repeated() {
+        assert_eq!(
+            corrected("decree dev --skip 7 --accept-replay=9 node app", "--first-pod --reset").unwrap(),
+            "decree dev --replicate 'POST /' --first-pod --reset -- node app"
         );
     }
 }

@@ -17,8 +17,8 @@ use super::agent::Agent;
 use super::class::Class;
 use super::configuration::Launch;
 use super::console::announce;
-use super::correction;
 use super::process::{Process, TERMINATION_GRACE};
+use super::{class_flags, correction};
 use crate::client::sidecar::status::Status;
 
 const HASH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -117,7 +117,8 @@ fn report(agent: &Agent, parts: &[Part]) {
     let flag = |part: &Part| ["--state-check-ignore".to_owned(), part.pointer(None)];
     let words: Vec<String> = parts.iter().take(MAX_ADVISED_PARTS).flat_map(flag).collect();
     if let Some(flags) = correction::join(&words).filter(|flags| !flags.is_empty()) {
-        announce(&format!("Only if that data is not state, leave it out with {flags}"));
+        let advice = format!("Only if that data is not state, leave it out with {flags}");
+        announce(&class_flags::adapt(&agent.class, &advice));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use decree_crds::DecisionEngineSpec;
 use decree_operator::model::reasons::{self, Group, Trait};
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::rollout::Step;
@@ -17,7 +18,7 @@ use super::process_checks::ProcessChecks;
 use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
-use super::{compare, credentials, filtered, hook, keyless, runtime, settings};
+use super::{class_flags, compare, credentials, direct_calls, filtered, hook, keyless, runtime, settings};
 use crate::client::sidecar::Connection;
 use crate::client::sidecar::status::Status;
 
@@ -35,6 +36,7 @@ pub(super) async fn run(
     classes: &[Class<'_>],
     upstreams: &[LocalUpstream],
     state: &StateDir,
+    spec: &DecisionEngineSpec,
     settings: Option<&Settings>,
     checks: &ProcessChecks<'_>,
 ) {
@@ -108,6 +110,7 @@ pub(super) async fn run(
                 class.ready_at.get_or_init(|| ready.position().unwrap_or_default());
             }
             report_missing_hook(class, &class_statuses, is_reported).await;
+            direct_calls::update(class, &class_statuses, spec);
             update_differences(class, &class_statuses);
             keyless.update(class, &class_statuses).await;
             class.publish(class_statuses);
@@ -170,6 +173,14 @@ pub(super) async fn save_last_progress(agents: &[Agent], state: &StateDir) {
     save_progress(state, updated_progress(state, agents.iter().zip(&statuses)));
 }
 
+/// Reports the direct calls of the commands that were applied since the last poll.
+pub(super) async fn report_last_calls(classes: &[Class<'_>], spec: &DecisionEngineSpec) {
+    for class in classes {
+        let statuses = join_all(class.agents.iter().map(async |agent| poll(agent, &mut None).await)).await;
+        direct_calls::update(class, &statuses, spec);
+    }
+}
+
 fn are_ready<'a>(agents: impl Iterator<Item = &'a Agent>, statuses: &Statuses) -> bool {
     agents
         .zip(statuses)
@@ -202,7 +213,12 @@ async fn report_missing_hook(class: &Class<'_>, statuses: &Statuses, is_reported
     let mut troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
     if !*is_reported && let Some(trouble) = troubles.find(|trouble| trouble.reason == reason::HOOK_NOT_LOADED)
     {
-        let why = hook::explain(&trouble.message, class.launch.hook, runtime::detect(class.agents).await);
+        let running = runtime::detect(class.agents).await;
+        let mut why = hook::explain(&trouble.message, class.launch.hook, running);
+        // With the right hook, there is no flag to add.
+        if class.launch.hook != running {
+            why = class_flags::adapt(&class.launch.class, &why);
+        }
         let text = format!("{}: {why}", trouble.reason);
         announce(&text);
         recap().add_reason(&trouble.reason, topic(), &text);
@@ -258,25 +274,24 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
     let _ = timeout(HISTORY_TIMEOUT, join_all(agents.iter().map(recorded))).await;
 }
 
-/// Reports each set of dropped headers once, whichever agents have seen it.
-fn report_dropped_credentials(statuses: &Statuses, reported: &mut BTreeSet<String>) {
-    for name in statuses.iter().flatten().flat_map(|status| &status.unchecked_credentials) {
-        if reported.insert(name.clone()) {
-            report(Group::Advice, &credentials::explain_unchecked(name));
+/// Reports each set of dropped headers once for each class, whichever agents have seen it.
+fn report_dropped_credentials(statuses: &Statuses, reported: &mut BTreeSet<(String, String)>) {
+    for status in statuses.iter().flatten() {
+        let class = status.class.as_deref().unwrap_or_default();
+        let mut report_once = |key: &str, text: &str| {
+            if reported.insert((class.into(), key.into())) {
+                report(Group::Advice, &class_flags::adapt(class, text));
+            }
+        };
+        for name in &status.unchecked_credentials {
+            report_once(name, &credentials::explain_unchecked(name));
         }
-    }
-    let troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
-    for trouble in troubles.filter(|trouble| trouble.reason == reason::CREDENTIALS_DROPPED) {
-        let (what, flags) = credentials::explain(&trouble.message)
-            .unwrap_or((&trouble.message, "--store-header NAME".into()));
-        if reported.insert(flags.clone()) {
-            report(
-                Group::Advice,
-                &format!(
-                    "{}: {what} To store them in the log, run decree dev again with:\n  {flags}",
-                    trouble.reason
-                ),
-            );
+        for trouble in status.troubles.iter().filter(|trouble| trouble.reason == reason::CREDENTIALS_DROPPED)
+        {
+            let (what, flags) = credentials::explain(&trouble.message)
+                .unwrap_or((&trouble.message, "--store-header NAME".into()));
+            let advice = format!("To store them in the log, run decree dev again with:\n  {flags}");
+            report_once(&flags, &format!("{}: {what} {advice}", trouble.reason));
         }
     }
 }
@@ -318,7 +333,7 @@ impl Reporter {
             // `handover` reports on a candidate.
             reason::AWAITING_HANDOVER | reason::HANDOVER_FAILED => agent.duty.get() == Duty::Copy,
             reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | reason::CREDENTIALS_DROPPED => false,
-            reason::IMPORT_PENDING | reason::WRITES_STOPPED => false,
+            reason::IMPORT_PENDING | reason::WRITES_STOPPED | reason::DIRECT_CALL => false,
             // The supervisor reports an application that exceeds --start-timeout.
             "ApplicationUnreachable" | "CatchingUp" => !agent.is_starting.get(),
             _ => true,

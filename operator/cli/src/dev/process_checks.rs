@@ -3,15 +3,17 @@
 //! Copies that share their state always agree, and so do copies that have all lost it.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, bail};
 use decree_operator::model::reasons::Group;
+use decree_sidecar::hook::written_list;
 use tokio::time::sleep;
 
 use super::class::Class;
+use super::class_flags;
 use super::console::{Topic, announce, recap, report};
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
@@ -20,6 +22,7 @@ mod databases;
 mod open_files;
 mod shared_files;
 mod workers;
+mod written_files;
 
 use open_files::{OpenFiles, Target};
 use shared_files::SharedFiles;
@@ -41,6 +44,8 @@ pub(super) struct ProcessChecks<'a> {
     started: OnceCell<SystemTime>,
     workers: RefCell<Workers>,
     reported_files: RefCell<BTreeSet<PathBuf>>,
+    /// The reported files that only the hooks' lists have shown.
+    reported_writes: RefCell<BTreeSet<PathBuf>>,
     has_reported_database: Cell<bool>,
     has_explained_workers: Cell<bool>,
     has_reported_uncompared: Cell<bool>,
@@ -70,6 +75,7 @@ impl<'a> ProcessChecks<'a> {
             started: OnceCell::new(),
             workers: RefCell::default(),
             reported_files: RefCell::default(),
+            reported_writes: RefCell::default(),
             has_reported_database: Cell::new(false),
             has_explained_workers: Cell::new(false),
             has_reported_uncompared: Cell::new(false),
@@ -113,15 +119,21 @@ impl<'a> ProcessChecks<'a> {
             allowed: self.allowed.to_vec(),
         };
         let checks_databases = is_thorough && !self.has_reported_database.get();
+        let agents = self.classes.iter().flat_map(|class| class.agents);
+        let lists: Vec<PathBuf> = agents.map(|agent| written_list(&agent.socket_dir)).collect();
         let read = move || {
+            // First, so that the search below also finds each of these files that it can.
+            let mut written = if is_thorough { written_files::find(&lists) } else { BTreeMap::new() };
+            written.retain(|file, _| search.counts_written(file));
             let opened = OpenFiles::of_copies(copies);
             let files = search.find(&opened, &open_files::written_by(&upstreams));
             let database = if checks_databases { databases::find_shared(&opened) } else { None };
-            (opened, files, database)
+            (opened, files, written, database)
         };
-        let Ok((opened, files, database)) = tokio::task::spawn_blocking(read).await else { return };
+        let Ok((opened, files, written, database)) = tokio::task::spawn_blocking(read).await else { return };
 
         self.report_files(&files);
+        self.report_written(&written);
         if let Some(warning) = database {
             self.has_reported_database.set(true);
             report(Group::CopiesDiffer, &warning);
@@ -143,8 +155,9 @@ impl<'a> ProcessChecks<'a> {
             let search = move || directories.iter().any(|directory| shared_files::holds_data(directory));
             if tokio::task::spawn_blocking(search).await.unwrap_or(false) {
                 self.has_reported_uncompared.set(true);
-                class.announce(UNCOMPARED_ADVICE);
-                recap().add(Group::Advice, Topic::Run, UNCOMPARED_ADVICE);
+                let advice = class_flags::adapt(&launch.class, UNCOMPARED_ADVICE);
+                class.announce(&advice);
+                recap().add(Group::Advice, Topic::Run, &advice);
             }
         }
     }
@@ -171,6 +184,18 @@ impl<'a> ProcessChecks<'a> {
         }
     }
 
+    /// Only warns, because such a file may be a cache or an output that no command reads.
+    fn report_written(&self, written: &BTreeMap<PathBuf, String>) {
+        let mut reported = self.reported_writes.borrow_mut();
+        for (file, route) in written.iter().filter(|(file, _)| !self.reported_files.borrow().contains(*file))
+        {
+            if reported.len() < MAX_REPORTED_FILES && reported.insert(file.clone()) {
+                let why = shared_files::explain_written(file, route);
+                report(Group::CopiesDiffer, &format!("SHARED FILE: {why}"));
+            }
+        }
+    }
+
     fn report_workers(&self, opened: &[OpenFiles]) {
         // With a snapshot volume, the state outlives a worker.
         for class in self.classes.iter().filter(|class| !class.launch.has_volume) {
@@ -180,10 +205,8 @@ impl<'a> ProcessChecks<'a> {
                     && self.workers.borrow_mut().was_replaced(copy, is_ready)
                 {
                     if !self.has_explained_workers.replace(true) {
-                        report(
-                            Group::DataAtRisk,
-                            &workers::explain(&agent.name, class.launch.has_process_check()),
-                        );
+                        let text = workers::explain(&agent.name, class.launch.has_process_check());
+                        report(Group::DataAtRisk, &class_flags::adapt(&agent.class, &text));
                     }
                     agent.lost_worker.notify_waiters();
                 }

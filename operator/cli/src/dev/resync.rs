@@ -15,6 +15,7 @@ use super::configuration::Configuration;
 use super::console::{announce, recap};
 use super::state::write;
 use crate::util::input::read_json;
+use crate::util::output::resync_command;
 
 /// Holds a request until a running `decree dev` has taken it. It names a sidecar's UID, so no later run can use it.
 const REQUEST_FILE: &str = "resync.json";
@@ -58,7 +59,7 @@ pub(super) async fn run(
             classes.iter().zip(&spec.agents).filter(|(_, declared)| declared.snapshot.is_some());
         if !is_advised && repairable.any(|(class, _)| has_diverged(class)) {
             is_advised = true;
-            announce("to keep the state of one copy, run: decree resync --from AGENT");
+            announce(&format!("to keep the state of one copy, run: {}", resync_command(root)));
         }
     }
 }

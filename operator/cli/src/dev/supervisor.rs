@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use decree_wire::hook::REPORT_WRITES_VARIABLE;
 use decree_wire::rollout::REVISION_VARIABLE;
 use http::Method;
 use tokio::process::Command;
@@ -31,6 +32,9 @@ const QUIET_FILTER: &str =
     "off,decree_sidecar::runtime::process=error,decree_sidecar::server::proxy::jwt=warn";
 /// A sidecar that fails sooner than this is misconfigured.
 const SIDECAR_STARTUP: Duration = Duration::from_secs(5);
+/// Any copy may be the first to fail, even before the one that has won listens.
+const RIVALRY_ADVICE: &str = " If only one copy starts, it may hold another fixed port, or the lock on a file such as an \
+    embedded database. Keep that file in {dir} or $DECREE_DIR.";
 /// A sidecar refuses a volume that has files, but not this one.
 const VOLUME_MARKER: &str = ".decree";
 
@@ -77,6 +81,7 @@ impl<'a> Supervisor<'a> {
         let mut variables = hook.transpose()?.unwrap_or_default();
         if self.launch.hook.is_some() {
             variables.push(hook::class_addresses(&self.class_addresses));
+            variables.push((REPORT_WRITES_VARIABLE, "1".into()));
         }
         let files = self.agent.files_dir();
         // An earlier run may have had another engine.
@@ -220,8 +225,10 @@ impl<'a> Supervisor<'a> {
         }
         let name = &self.agent.name;
         let program = &self.launch.program;
-        let advice =
-            "Each copy must stay in the foreground and listen on localhost, on the port in {port} or $PORT.";
+        let rivalry = if self.launch.copies > 1 { RIVALRY_ADVICE } else { "" };
+        let advice = format!(
+            "Each copy must stay in the foreground and listen on localhost, on the port in {{port}} or $PORT.{rivalry}"
+        );
         if has_exited {
             bail!("{program} {cause} before it listened on port {port} ({name}). {advice}");
         }

@@ -1,6 +1,7 @@
 //! Printing that tolerates a closed pipe, tables, and escaping of text that comes from users.
 
 use std::io::Write;
+use std::path::Path;
 
 use serde::Serialize;
 
@@ -115,6 +116,15 @@ pub(crate) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
         format!("{}\n", cells.trim_end())
     };
     rows.iter().map(line).collect()
+}
+
+/// The command that repairs a class of the `decree dev` whose state directory is `root`.
+pub(crate) fn resync_command(root: &Path) -> String {
+    let path = root.to_string_lossy();
+    match shlex::try_quote(&path) {
+        Ok(quoted) if path != ".decree" => format!("decree resync --from AGENT --state-dir {quoted}"),
+        _ => "decree resync --from AGENT".into(),
+    }
 }
 
 #[cfg(test)]

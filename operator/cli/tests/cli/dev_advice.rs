@@ -4,10 +4,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{TempDir, tempdir};
 
 use crate::session::Session;
-use crate::support::{client, output_before_findings, start, take_snapshot};
+use crate::support::{PITFALLS, client, output_before_findings, start, take_snapshot};
 use crate::wait::{wait_equal_files, wait_first_revision, wait_for, wait_output};
 
-const PITFALLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/pitfalls.py");
 const SAVED_AT_EXIT: &str = "table orders in app.db after SIGTERM";
 /// Ends each report of differing files.
 const IGNORE: &str = "leave it out with --state-check-ignore";

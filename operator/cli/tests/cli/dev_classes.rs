@@ -5,7 +5,10 @@ use serde_json::{Value, json};
 
 use crate::processes::processes;
 use crate::session::until;
-use crate::support::{ENGINE, SECOND_CLASS, assert_spent, client, example, run, start, write_manifest};
+use crate::support::{
+    ENGINE, PITFALLS, SECOND_CLASS, assert_spent, client, example, run, start, start_corrected,
+    write_manifest,
+};
 use crate::wait::wait_output;
 
 #[test]
@@ -80,4 +83,19 @@ fn a_local_upstream_is_reached_through_each_sidecar_and_restarted() {
     assert_eq!(until("the new process", || Ok(pay(&url)?["available"].as_u64())).unwrap(), 900);
     assert!(session.interrupt().unwrap());
     assert_eq!(processes(directory.path()), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify --full"]
+fn the_corrected_command_runs_although_two_classes_need_a_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = write_manifest(directory.path(), &format!("{ENGINE}{SECOND_CLASS}"));
+    let [first, second] = ["credit", "audit"].map(|class| format!("--run={class}=python3 '{PITFALLS}'"));
+    let mut session = start(directory.path(), &[&file, "--agents=2", &first, &second]);
+    session.write("POST", "/orders/a", "a", "").unwrap();
+    session.settled().unwrap();
+    wait_output(&session, "  --class credit --state-in-dir");
+    wait_output(&session, "cannot take `--state-in-dir` for class audit, so set its snapshot.volume");
+    assert!(session.interrupt().unwrap());
+    assert!(start_corrected(directory.path(), &session).interrupt().unwrap());
 }

@@ -100,3 +100,10 @@ fn a_state_directory_is_never_shared_or_taken_from_the_user() {
     fails(&["--state-dir=.", "--reset"], "it holds other files");
     assert!(directory.path().join("state/agent-0/state").exists());
 }
+
+#[test]
+fn a_lock_is_suspected_if_a_further_copy_cannot_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let locking = ["sh", "-c", "mkdir lock && exec sleep 600"];
+    assert_fails(directory.path(), &[&FLAGS[..], &locking].concat(), "or the lock on a file");
+}

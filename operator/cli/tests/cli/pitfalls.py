@@ -9,6 +9,9 @@
 | `POST /pids` | Stores the process ID |
 | `POST /lines` | Appends to a file in the working directory |
 | `POST /outside` | Writes to the database in `OUTSIDE` |
+| `POST /refunds` | Calls the URL in `BANK` |
+| `POST /quotes/ID` | Stores the answer of that URL |
+| `POST /sessions` | Rewrites a file in the working directory |
 | `POST /mcp` | Opens a session |
 | `GET /report` | Takes a while, and changes nothing |
 
@@ -22,6 +25,7 @@ import sqlite3
 import time
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.request import ProxyHandler, build_opener
 
 DIRECTORY = os.environ["DECREE_DIR"]
 buffered: list[str] = []
@@ -32,6 +36,11 @@ def store(table: str, value: str | float, file: str = f"{DIRECTORY}/app.db") -> 
     with closing(sqlite3.connect(file, timeout=60)) as database, database:
         database.execute(f"create table if not exists {table} (id integer primary key, value)")
         database.execute(f"insert into {table} (value) values (?)", [value])
+
+
+def call_bank() -> str:
+    with build_opener(ProxyHandler({})).open(os.environ["BANK"], b"") as response:
+        return str(response.read().decode())
 
 
 def save_and_exit(*_: object) -> None:
@@ -70,6 +79,13 @@ class Handler(BaseHTTPRequestHandler):
             case ["lines"]:
                 with open("orders.jsonl", "a") as file:
                     file.write("{}\n")
+            case ["refunds"]:
+                call_bank()
+            case ["quotes", _]:
+                store("quotes", call_bank())
+            case ["sessions"]:
+                with open("session.json", "w") as file:
+                    file.write("{}")
             case ["outside"]:
                 store("orders", "outside", os.environ["OUTSIDE"])
         self.reply()

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use crate::ports::with_test_ports;
 use crate::session::Session;
-use crate::wait::{output_of, wait_snapshot};
+use crate::wait::{output_of, wait_output, wait_snapshot};
 
 pub(crate) const DECREE: &str = env!("CARGO_BIN_EXE_decree");
 pub(crate) const ASSISTANT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/assistant.py");
 pub(crate) const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/limits.py");
 pub(crate) const ORDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/orders.py");
+pub(crate) const PITFALLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/pitfalls.py");
 
 pub(crate) const ENGINE: &str = "\
 apiVersion: decree.dev/v1alpha1
@@ -92,6 +93,19 @@ pub(crate) fn spawn(decree: &mut Command, directory: &Path, state: &str, argumen
     let state = directory.join(state);
     decree.current_dir(directory).args(["dev", "--listen=0", "--state-dir"]).arg(&state).args(arguments);
     Session::of_command(with_test_ports(decree), &state, true).unwrap()
+}
+
+/// Runs the command line with which the `ended` run in `directory` has closed, and waits until it is ready.
+pub(crate) fn start_corrected(directory: &Path, ended: &Session) -> Session {
+    wait_output(ended, "|   decree dev ");
+    let output = ended.output();
+    let (_, corrected) = output.lines().last().unwrap().split_once("decree dev ").unwrap();
+    let mut decree = Command::new(DECREE);
+    decree.current_dir(directory).arg("dev").args(shlex::split(corrected).unwrap());
+    Session::of_command(with_test_ports(&mut decree), &directory.join("state"), true)
+        .unwrap()
+        .ready()
+        .unwrap()
 }
 
 /// Asks the first agent for a snapshot, and waits until it has one.

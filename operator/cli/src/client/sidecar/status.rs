@@ -2,6 +2,7 @@
 //! sidecar may be newer or older.
 
 use decree_wire::comparison::StateHash;
+use decree_wire::direct_call::DirectCall;
 use decree_wire::heartbeat::{Digest, Refused, SkipFacts, Trouble, reason};
 use decree_wire::pacing::Paced;
 use decree_wire::position::Position;
@@ -44,6 +45,8 @@ pub(crate) struct Status {
     /// The headers that were removed from commands whose status showed no denial.
     #[serde(rename = "uncheckedCredentials")]
     pub(crate) unchecked_credentials: Vec<String>,
+    #[serde(rename = "directCalls")]
+    pub(crate) direct_calls: Vec<DirectCall>,
 }
 
 /// The commands that had no key for one reason, under one rule.

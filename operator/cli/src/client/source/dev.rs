@@ -22,6 +22,7 @@ use crate::client::troubles;
 use crate::render::diagnosis::Diagnosis;
 use crate::render::finding::{Finding, details, remedy};
 use crate::util::input::read_json;
+use crate::util::output::resync_command;
 
 /// A part of `decree.json`.
 #[derive(Deserialize)]
@@ -69,7 +70,7 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
     let classes: BTreeSet<_> = listed.iter().map(|agent| agent.class.as_str()).collect();
 
     let mut findings: Vec<_> =
-        classes.iter().filter_map(|class| divergence(class, &listed, &agents)).collect();
+        classes.iter().filter_map(|class| divergence(root, class, &listed, &agents)).collect();
     let is_equal =
         |class: &&str| compare_digests(agents.iter().filter(|agent| agent.is_in(class))) == Digests::Equal;
     let digests = match (findings.is_empty(), classes.iter().any(is_equal)) {
@@ -131,7 +132,7 @@ async fn query(root: &Path, listed: &Listed, engine: &EngineName) -> Agent {
     }
 }
 
-fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Finding> {
+fn divergence(root: &Path, class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Finding> {
     let members = || agents.iter().filter(|agent| agent.is_in(class));
     let active = members().flat_map(|agent| &agent.status).filter(|status| status.is_active());
     let replicas: Vec<_> = active.filter_map(|status| status.replica.as_ref()).collect();
@@ -160,9 +161,7 @@ fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Findin
     };
     Some(Finding::failure(
         DIVERGED,
-        format!(
-            "Agents of class {class} {what}. To keep one agent's state, run `decree resync --from AGENT`."
-        ),
+        format!("Agents of class {class} {what}. To keep one agent's state, run `{}`.", resync_command(root)),
         format!("Fix the cause that decree dev has printed. {}", details(DIVERGED)),
     ))
 }

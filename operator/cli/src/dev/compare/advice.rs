@@ -21,6 +21,7 @@ const RESULT_NAME: &str = r"(?x) [a-z](Id|ID)s?(/\*)*$ | (?i:predicted|estimated
     | (?i:[/_-](id|uuid|key|answer|content|text|completion|output|reply|result|score)s?)(/\*)*$";
 /// Parts of the `Server` headers of the servers that the Python hook supports.
 const PYTHON_SERVERS: [&str; 6] = ["python", "gunicorn", "uvicorn", "waitress", "hypercorn", "daphne"];
+const DURATIONS: &str = "The application reports how long it took, which differs between copies.";
 const DURATION_VALUE: &str = r#"^"[0-9.]+ ?(ns|µs|us|ms|s)"$"#;
 
 /// What was compared.
@@ -72,7 +73,11 @@ impl Hook {
 /// Only durations are ever left out. Ignoring an ID, an answer or a whole body would hide that the states differ.
 pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook, evidence: &Evidence) -> String {
     let (durations, others): (Vec<_>, Vec<_>) = differences.iter().partition(|found| is_duration(found));
-    let ignore = ignore_flags(source, &durations);
+    let can_ignore = source == Source::StateCheck || !evidence.has_apply;
+    let ignore = ignore_flags(source, &durations).filter(|_| can_ignore);
+    if others.is_empty() && !can_ignore {
+        return format!("{DURATIONS} Remove that from its responses, or set the class's digest to Status.");
+    }
     if others.is_empty() {
         return about_durations(source, ignore);
     }
@@ -145,13 +150,16 @@ pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>,
 }
 
 fn about_durations(source: Source, ignore: Option<String>) -> String {
-    let cause = "The application reports how long it took, which differs between copies.";
     // Earlier commands keep their settings, so their replay would differ again.
     let reset = if source == Source::Command { " --reset" } else { "" };
     match (source, ignore) {
-        (_, Some(flags)) => format!("{cause} To leave that out, {}", run_again(&format!("{flags}{reset}"))),
-        (Source::StateCheck, None) => format!("{cause} Leave out those fields with --state-check-ignore."),
-        (_, None) => format!("{cause} Leave out those fields with --digest-ignore."),
+        (_, Some(flags)) => {
+            format!("{DURATIONS} To leave that out, {}", run_again(&format!("{flags}{reset}")))
+        }
+        (Source::StateCheck, None) => {
+            format!("{DURATIONS} Leave out those fields with --state-check-ignore.")
+        }
+        (_, None) => format!("{DURATIONS} Leave out those fields with --digest-ignore."),
     }
 }
 
@@ -177,7 +185,7 @@ pub(super) fn quoted_flag(name: &str, value: &str) -> Option<String> {
     (!value.contains(char::is_control)).then(|| format!("{name} '{}'", value.replace('\'', r"'\''")))
 }
 
-fn is_duration(Difference { place, values }: &Difference) -> bool {
+pub(super) fn is_duration(Difference { place, values }: &Difference) -> bool {
     static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(DURATION_NAME).ok());
     static VALUE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(DURATION_VALUE).ok());
     static RESULT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(RESULT_NAME).ok());
@@ -272,6 +280,16 @@ mod tests {
         assert_eq!(flags(Source::Command, &duration, PYTHON), r"--digest-ignore '/it'\''s' --reset");
         assert_eq!(flags(Source::Read, &duration, Hook::Unavailable), r"--digest-ignore '/it'\''s'");
         assert_eq!(flags(Source::StateCheck, &duration, PYTHON), r"--state-check-ignore '/it'\''s'");
+    }
+
+    #[test]
+    fn a_class_with_apply_is_not_advised_a_flag_for_rules() {
+        let evidence = Evidence { has_apply: true, ..Evidence::default() };
+        let found = [field("/tookMs", ["1", "2"]), field("/id", ["0.1", "0.2"])];
+        for differences in [&found[..1], &found[..]] {
+            let advice = super::advise(Source::Command, differences, PYTHON, &evidence);
+            assert!(!advice.contains("--digest-ignore"), "{advice}");
+        }
     }
 
     #[test]

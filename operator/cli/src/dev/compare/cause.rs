@@ -1,5 +1,9 @@
 //! Names the likely cause of a difference, from when it appeared, its pattern and the class's settings. No I/O.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use decree_wire::direct_call::{DirectCall, Kind};
 use decree_wire::hook::{Capability, GENERATOR_5};
 
 use super::pattern::Pattern;
@@ -44,9 +48,14 @@ pub(super) struct Evidence {
     pub(super) has_keys: bool,
     /// Snapshots have only the files in `{dir}`.
     pub(super) has_volume: bool,
-    pub(super) records_calls: bool,
+    /// The class has `apply`, whose responses are compared whole.
+    pub(super) has_apply: bool,
+    /// The upstreams whose calls are recorded.
+    pub(super) recorded: Vec<String>,
     /// The upstreams whose calls are not recorded.
     pub(super) unrecorded: Vec<String>,
+    /// Each copy's direct calls so far.
+    pub(super) direct_calls: Vec<Rc<RefCell<Vec<DirectCall>>>>,
     /// The path of each copy's `{dir}`.
     pub(super) directories: Vec<String>,
 }
@@ -63,6 +72,28 @@ impl Evidence {
                 && differing.all(|pair| without_path(&pair[0]) == without_path(&pair[1]))
         };
         differences.iter().any(is_path).then_some(STORED_PATH)
+    }
+
+    /// Names a direct call, unless all of them only fetch credentials or downloads.
+    pub(super) fn suspect_call(&self) -> Option<String> {
+        let call = self
+            .direct_calls
+            .iter()
+            .find_map(|calls| calls.borrow().iter().find(|call| call.kind() != Kind::Cached).cloned())?;
+        Some(format!(
+            "The first suspect is the direct call to {}, because each copy gets its own answer. Follow the advice of \
+             DirectCall above before any other.",
+            call.address()
+        ))
+    }
+
+    /// Introduces a list of causes for which there is no evidence.
+    fn unknown(&self) -> &'static str {
+        if self.suspect_call().is_some() {
+            "That call may not be the only cause."
+        } else {
+            "The cause is unknown."
+        }
     }
 
     /// Whether [`Self::explain`] names a race.
@@ -109,9 +140,10 @@ impl Evidence {
                 "The copies agreed live, but a replay differs, although the hook is on. {REPLAY_CAUSES}"
             ),
             (Trial::Live, _) => format!(
-                "The application is not deterministic, although the hook is on. The cause is unknown. Common ones are \
+                "The application is not deterministic, although the hook is on. {} Common ones are \
                  state that a read created in one copy, such as a session, and a background timer, which one of the \
                  engine's schedules can replace. {UNCOVERED} {}",
+                self.unknown(),
                 self.about_calls()
             ),
         })
@@ -119,15 +151,20 @@ impl Evidence {
 
     /// Advises recording only those calls that are not recorded yet.
     pub(super) fn about_calls(&self) -> String {
-        match self.unrecorded.first() {
-            Some(name) => {
+        match (self.unrecorded.first(), self.recorded.first()) {
+            _ if self.suspect_call().is_some() => String::new(),
+            (Some(name), _) => {
                 format!("If the values come from upstream {name}, record its calls with --record {name}.")
             }
-            None if self.records_calls => {
-                "The upstreams' calls are recorded, but copies that send different requests get different answers."
-                    .into()
+            // Without the hook, nothing shows whether the application uses the upstream.
+            (None, Some(name)) if self.generator.is_none() => format!(
+                "Upstream {name} records only the calls that the application sends to http://{{api}}/v1/upstreams/{name}, \
+                 and copies that send different requests get different answers."
+            ),
+            (None, Some(_)) => {
+                "Copies that send different requests to a recorded upstream get different answers.".into()
             }
-            None => {
+            (None, None) => {
                 "If the values come from a model or another service, record its calls with --upstream and \
                      --record."
                     .into()
@@ -162,7 +199,7 @@ impl Evidence {
 
     fn about_server_errors(&self) -> String {
         let cause = "Only some copies failed. Their output above may show why, such as a timeout or a locked database.";
-        if self.records_calls {
+        if !self.recorded.is_empty() {
             format!(
                 "{cause} A recorded call fails if its request differs between copies. {}",
                 self.about_shifts()
@@ -187,14 +224,16 @@ impl Evidence {
         // Without keys, all such copies do their one-time work in the same command.
         if self.has_keys {
             format!(
-                "The cause is unknown. Look for one-time work, such as filling a cache, which each copy may do in \
+                "{} Look for one-time work, such as filling a cache, which each copy may do in \
                  another command even if the key is right. {}",
+                self.unknown(),
                 self.about_one_time_work()
             )
         } else {
             format!(
-                "The cause is unknown. Look for a value that a read or start-up created, such as a session or a secret \
+                "{} Look for a value that a read or start-up created, such as a session or a secret \
                  key. {}",
+                self.unknown(),
                 self.remedy(
                     "keeps most values equal if copies draw them in another order",
                     "Create such values in commands, or put them in the configuration."
@@ -269,7 +308,7 @@ mod tests {
             generator: Some(generator),
             has_keys: true,
             has_volume: false,
-            records_calls: true,
+            recorded: vec!["llm".into()],
             ..Evidence::default()
         }
     }
@@ -331,6 +370,30 @@ mod tests {
         }
         let evidence = Evidence { unrecorded: vec!["search".into()], ..hooked(Trial::Live, 4) };
         assert!(evidence.explain(Pattern::Other).unwrap().contains("--record search"));
+    }
+
+    #[test]
+    fn a_direct_call_is_suspected_unless_it_fetches_credentials() {
+        for (host, is_suspect) in [("llm.example", true), ("sts.amazonaws.com", false)] {
+            let call = DirectCall::parse(&format!("https {host} 443 POST /ask")).unwrap();
+            let direct_calls = vec![Rc::default(), Rc::new(RefCell::new(vec![call]))];
+            let evidence = Evidence { direct_calls, ..hooked(Trial::Live, 7) };
+            assert_eq!(evidence.suspect_call().is_some_and(|text| text.contains(host)), is_suspect);
+            for pattern in [Pattern::Other, Pattern::Generated] {
+                let advice = evidence.explain(pattern).unwrap();
+                assert_eq!(
+                    advice.contains("unknown") || advice.contains("recorded"),
+                    !is_suspect,
+                    "{advice}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn without_the_hook_the_url_of_a_recorded_upstream_is_given() {
+        let evidence = Evidence { recorded: vec!["llm".into()], ..Evidence::default() };
+        assert!(evidence.about_calls().contains("http://{api}/v1/upstreams/llm"));
     }
 
     #[test]

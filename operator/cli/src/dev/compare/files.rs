@@ -102,7 +102,7 @@ pub(super) async fn run(
                     pair[1].name,
                     describe_row(&part, &row, pair)
                 ));
-                advise_ignoring(ignored_by(&part, Some(&row)));
+                advise_ignoring(ignored_by(&part, Some(&row)), reports);
             }
         }
         if is_first || !new.is_empty() {
@@ -162,6 +162,7 @@ fn report_uncompared(statuses: &Statuses, reports: &Reports) {
             "{store} is not compared, because such files differ even if their data is equal. To compare that data, pass \
              --state-check with a path that returns it."
         );
+        let advice = reports.for_class(&advice);
         recap().add(Group::Advice, Topic::Run, &advice);
         reports.note(advice);
         if store.ends_with("(H2)") {
@@ -187,9 +188,10 @@ fn explain(
     if reports.is_evident(&finding.differences) {
         reports.explain_files(&finding);
     } else if let Some(advice) = writing_reads::blame(sides, &parts, since) {
-        announce(&advice);
+        announce(&reports.for_class(&advice));
     } else if let Past::NeverEqual { has_commands, shared_start } = past {
-        announce(if shared_start { EVERY_START_ADVICE } else { FIRST_START_ADVICE });
+        reports.suspect_call();
+        announce(&reports.for_class(if shared_start { EVERY_START_ADVICE } else { FIRST_START_ADVICE }));
         if has_commands {
             reports.explain_files(&finding);
         } else if !shared_start {
@@ -204,12 +206,12 @@ fn explain(
         }
     }
     if let Some(part) = parts.iter().find(|part| values::is_opaque(&roots, part)) {
-        announce(&format!(
+        announce(&reports.for_class(&format!(
             "Only the bytes of {part} can be compared. Those can differ although the data is equal, as in an encrypted \
              database, a pickle or a vector index. To compare the data, pass --state-check with a path that returns it."
-        ));
+        )));
     }
-    advise_ignoring(pointers);
+    advise_ignoring(pointers, reports);
 }
 
 /// The pointers that would leave a difference out.
@@ -221,11 +223,12 @@ fn ignored_by(part: &Part, row: Option<&RowDifference>) -> Vec<String> {
 }
 
 /// The flags are within the sentence, so that the corrected command line does not have them.
-fn advise_ignoring(pointers: Vec<String>) {
+fn advise_ignoring(pointers: Vec<String>, reports: &Reports) {
     let flags: Vec<_> =
         pointers.into_iter().filter_map(|pointer| quoted_flag("--state-check-ignore", &pointer)).collect();
     if !flags.is_empty() {
-        announce(&format!("Only if that data is not state, leave it out with {}", flags.join(" ")));
+        let advice = format!("Only if that data is not state, leave it out with {}", flags.join(" "));
+        announce(&reports.for_class(&advice));
     }
 }
 

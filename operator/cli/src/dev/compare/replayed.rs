@@ -20,6 +20,7 @@ use crate::dev::agent::Agent;
 use crate::dev::class::{Class, Statuses};
 use crate::dev::configuration::Configuration;
 use crate::dev::console::announce;
+use crate::dev::{class_flags, direct_calls};
 
 mod pauses;
 pub(in crate::dev) mod snapshots;
@@ -51,7 +52,10 @@ pub(in crate::dev) async fn check(
     fresh.ensure_may_replay()?;
     ensure!(
         launch.settings.has_digest() || launch.has_state_check,
-        "with digest None, there is nothing to compare. Pass --state-check PATH."
+        class_flags::adapt(
+            &launch.class,
+            "with digest None, there is nothing to compare. Pass --state-check PATH."
+        )
     );
     let revision = fresh.revision.borrow().clone();
     ensure!(
@@ -85,7 +89,10 @@ pub(in crate::dev) async fn check(
     announce(&format!(
         "replay check passed: {name} is equal to the live copies after {snapshot}{count} new {noun}"
     ));
-    announce(&describe_coverage(class, fresh));
+    announce(&class_flags::adapt(&launch.class, &describe_coverage(class, fresh)));
+    if let Some(warning) = direct_calls::describe_unchecked(class) {
+        announce(&warning);
+    }
     Ok(())
 }
 

@@ -8,15 +8,15 @@ use std::rc::Rc;
 use decree_operator::model::reasons::Group;
 use decree_wire::hook::Runtime;
 
-use super::advice::{Hook, Source, Suspicion, advise, name_cause, suspect_key};
+use super::advice::{Hook, Source, Suspicion, advise, is_duration, name_cause, suspect_key};
 use super::cause::{Evidence, STABLE_GENERATOR, Trial, distinguishing_restore};
 use super::pattern::Pattern;
 use super::swap::{Swap, WRONG_KEY};
 use crate::dev::agent::Agent;
 use crate::dev::configuration::Launch;
 use crate::dev::console::{Compared, Topic, announce, recap};
-use crate::dev::runtime;
 use crate::dev::sessions::Sessions;
+use crate::dev::{class_flags, runtime};
 use crate::render::compare::difference::{Difference, Place, with_wildcards};
 use crate::render::compare::response::{Response, excerpts, hide_credentials};
 use crate::util::output::excerpt;
@@ -88,7 +88,10 @@ impl Reports {
             Some(_) => Hook::On,
             None => runtime::detect(agents).await.map_or(Hook::Unavailable, Hook::Off),
         };
-        let unrecorded = launch.upstreams.iter().filter(|(_, is_recorded)| !**is_recorded);
+        let upstreams = |recorded: bool| {
+            let matching = launch.upstreams.iter().filter(|(_, is_recorded)| **is_recorded == recorded);
+            matching.map(|(name, _)| name.clone()).collect()
+        };
         let generator = match launch.hook {
             // This hook has the rules of that generator, even if the class names an earlier one.
             Some(Runtime::Java) => Some(STABLE_GENERATOR),
@@ -99,8 +102,10 @@ impl Reports {
             generator,
             has_keys: launch.has_keys(),
             has_volume: launch.has_volume,
-            records_calls: launch.upstreams.values().any(|is_recorded| *is_recorded),
-            unrecorded: unrecorded.map(|(name, _)| name.clone()).collect(),
+            has_apply: launch.apply_path.is_some(),
+            recorded: upstreams(true),
+            unrecorded: upstreams(false),
+            direct_calls: agents.iter().map(|agent| Rc::clone(&agent.direct_calls)).collect(),
             directories: agents.iter().map(|agent| agent.files_dir().display().to_string()).collect(),
         };
         let (kinds, count, advice, notes) = Default::default();
@@ -123,10 +128,24 @@ impl Reports {
 
     /// Names the likely cause of a failure, unless a report has done so from the differing values.
     pub(super) fn explain_failure(&self, pattern: Pattern) {
-        if !self.has_divergence()
-            && let Some(cause) = name_cause(pattern, self.hook, &self.evidence)
-        {
-            announce(&cause);
+        if self.has_divergence() {
+            return;
+        }
+        self.suspect_call();
+        if let Some(cause) = name_cause(pattern, self.hook, &self.evidence) {
+            announce(&self.for_class(&cause));
+        }
+    }
+
+    /// Makes the flags in `advice` apply to the class that is compared.
+    pub(super) fn for_class(&self, advice: &str) -> String {
+        class_flags::adapt(&self.class, advice)
+    }
+
+    /// Points to the class's direct calls, if it makes any.
+    pub(super) fn suspect_call(&self) {
+        if let Some(suspect) = self.evidence.suspect_call() {
+            self.advise_once(&suspect);
         }
     }
 
@@ -212,6 +231,9 @@ impl Reports {
         if let Some(cause) = self.evidence.explain_by_path(&finding.differences) {
             return self.advise_once(cause);
         }
+        if !finding.differences.iter().all(is_duration) {
+            self.suspect_call();
+        }
         if self.explain_by_key(finding) {
             return;
         }
@@ -224,7 +246,7 @@ impl Reports {
     fn advise_once(&self, advice: &str) {
         // The last line has the flags.
         if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
-            announce(advice);
+            announce(&self.for_class(advice));
         }
     }
 

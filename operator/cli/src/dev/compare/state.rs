@@ -54,13 +54,11 @@ pub(super) async fn run(
     let subject = Subject::new(Source::StateCheck, "GET", &path, &title);
     let unsuitable = |place: &Place, why: &str| {
         let place = excerpt(&place.to_string(), PLACE_LENGTH);
-        report(
-            Group::Advice,
-            &format!(
-                "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it, or \
+        let advice = format!(
+            "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it, or \
              --state-check-ignore."
-            ),
         );
+        report(Group::Advice, &reports.for_class(&advice));
     };
     match sample {
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {

@@ -58,6 +58,14 @@ impl SharedFiles {
         found.into_iter().filter(|file| !is_allowed(file, &self.allowed) && self.has_changed(file)).collect()
     }
 
+    /// Whether it matters that commands have written `file` in several copies.
+    pub(super) fn counts_written(&self, file: &Path) -> bool {
+        main_file(file) == file
+            && may_hold_state(file)
+            && !is_allowed(file, &self.allowed)
+            && self.has_changed(file)
+    }
+
     fn has_changed(&self, file: &Path) -> bool {
         let mut write_ahead_log = file.as_os_str().to_owned();
         write_ahead_log.push("-wal");
@@ -93,6 +101,19 @@ pub(super) fn explain_possible_log(file: &Path) -> String {
     format!(
         "{} has changed, and is outside {{dir}}. If the copies store records in it, each command adds them once for \
          every copy and every replay, so keep it in {{dir}} or $DECREE_DIR. If it is only a log, pass --allow-shared {}",
+        escape(&path),
+        escape(&quoted)
+    )
+}
+
+/// The warning about a file that commands with this `route` write.
+pub(super) fn explain_written(file: &Path, route: &str) -> String {
+    let path = file.to_string_lossy();
+    let quoted = shlex::try_quote(&path).unwrap_or_default();
+    format!(
+        "{} writes {} in several copies, so each command changes it once for every copy and every replay. Keep it in \
+         {{dir}} or $DECREE_DIR. If it holds none of the application's state, pass --allow-shared {}",
+        escape(route),
         escape(&path),
         escape(&quoted)
     )
