@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use decree_wire::direct_call::DirectCall;
 use decree_wire::document::{Class, Document, Mode};
 use decree_wire::heartbeat::{CallsFor, State, Trouble, reason};
 use decree_wire::position::EngineName;
@@ -21,6 +22,7 @@ use crate::backend::raft::RaftLog;
 use crate::backend::raft::member::LocalMember;
 use crate::config::Pod;
 use crate::config::watcher::ConfigUpdates;
+use crate::hook::direct_calls;
 use crate::log::Log;
 use crate::log::failures::BlockedOperations;
 use crate::proposal::{self, Proposer, barrier};
@@ -357,7 +359,13 @@ impl Agent {
         if let Some(member) = self.member() {
             member.add_troubles(&mut troubles);
         }
+        troubles.extend(direct_calls::trouble(&self.direct_calls()));
         troubles
+    }
+
+    fn direct_calls(&self) -> Vec<DirectCall> {
+        let (Some(engine), Ok(class)) = (self.engine(), self.class()) else { return Vec::new() };
+        self.0.features.direct_calls(&class.name, &engine.replica)
     }
 
     /// Operations that the Kafka brokers currently deny.

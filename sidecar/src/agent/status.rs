@@ -2,6 +2,7 @@
 
 use decree_wire::comparison::StateHash;
 use decree_wire::delivery::format_time;
+use decree_wire::direct_call::DirectCall;
 use decree_wire::document::features::Quota;
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, SkipFacts, State, Trouble};
 use decree_wire::member::Role;
@@ -71,6 +72,8 @@ pub struct Status {
     without_key: Vec<WithoutKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unchecked_credentials: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    direct_calls: Vec<DirectCall>,
     #[serde(skip_serializing_if = "SkipFacts::is_empty")]
     skip: SkipFacts,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -248,6 +251,8 @@ pub fn status(agent: &Agent) -> Status {
         subscriptions: agent.features().subscription_reports(),
         rollout: agent.features().handover.report(),
         without_key: without_key(agent),
+        // After the replica, so that the list covers every command up to its position.
+        direct_calls: agent.direct_calls(),
         unchecked_credentials: agent
             .features()
             .traffic
