@@ -543,7 +543,7 @@ components:
         | 502 `application-broke-off`, 504 `application-late` | The application dropped or did not answer a forwarded request. |
         | 502 `call-limit` | A recorded call exceeded a [limit](../how-to/upstreams.md#what-is-recorded). |
         | 502 `call-not-recorded` | The command [did not originally make this call](../troubleshooting.md#notdeterministic). |
-        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/upstreams.md#redirects) failed. |
+        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/upstreams.md#redirects) failed, or a [routed call](../how-to/upstreams.md#keep-the-applications-urls) named another origin. |
         | 502 or 503 `enrichment-failed` | An upstream failed. Nothing was ordered. |
         | 503 `unavailable` | This agent or the log is unavailable, or the engine is `ReadOnly` or `ImportPending`. |
         | 503 `circuit-open` | The upstream's breaker rejected the call. |
