@@ -87,7 +87,8 @@
 //!
 //! The application's response keeps the URL that it asked for, so that cookies and relative links work. The call is
 //! ordered like any call to an upstream. The sidecar refuses it unless `decree-origin` is the origin of the upstream's
-//! `url`, or `decree dev` or `decree replay` has replaced that URL. It does not rewrite the response's `Location`.
+//! `url`, or `decree dev` or `decree replay` has replaced that URL. It does not rewrite the response's `Location`, and
+//! leaves a redirect to the application unless that leads to the origin of an upstream.
 //!
 //! # Streamed calls
 //!

@@ -1,6 +1,7 @@
 //! HTTP client for the application: one keep-alive connection to localhost, one delivery at a time. Commands that
 //! overlap each use a sibling client.
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::attributes::header::{ABORTED, HOOK, STREAM_STOPPED};
+use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
@@ -111,8 +113,9 @@ impl HttpApp {
         self.shared.arbiter.get_or_init(|| arbiter);
     }
 
-    /// Treats the application as unhealthy while `hook` does not handle its requests.
-    pub(crate) fn require_hook(&self, hook: Installed) {
+    /// Treats the application as unhealthy while `hook` does not handle its requests. `api` is the local API's address.
+    pub(crate) fn require_hook(&self, hook: Installed, api: SocketAddr) {
+        self.shared.hook.routes.set_api(api);
         self.shared.hook.require(hook);
     }
 
@@ -137,6 +140,11 @@ impl HttpApp {
     /// Appends `fields` to the hook's header in the next delivery of `position`.
     pub(crate) fn guard_delivery(&self, position: Position, fields: String) {
         self.shared.hook.guard(position, fields);
+    }
+
+    /// Passes `routes` to the hook in the next delivery of `position`.
+    pub(crate) fn route_delivery(&self, position: Position, routes: &Routes) {
+        self.shared.hook.routes.prepare(position, routes);
     }
 
     /// Opens a connection for exporting or importing the application's state.
@@ -358,6 +366,7 @@ impl App for HttpApp {
         let build = |settings: &Settings| {
             let mut request = request::build(delivery, settings)?;
             hook_header.map(|value| request.headers_mut().insert(HOOK, value));
+            self.shared.hook.routes.apply(delivery, request.headers_mut());
             Some(request)
         };
         let outcome = self.exchange(Some(delivery), build).await?;

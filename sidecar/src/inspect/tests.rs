@@ -222,8 +222,9 @@ async fn a_command_before_the_log_comes_from_a_snapshot_or_is_reported_as_trimme
     part.record(&[&stored.encode().unwrap()]).unwrap();
     let part = part.finish().unwrap();
     store.upload(&part.name, &staging.path(&part.name)).await.unwrap();
-    manifest.state =
-        AppState::Commands { segments: vec![Segment { part, first: compacted, last: position, records: 1 }] };
+    let segment =
+        Segment { part, first: compacted, last: position, records: 1, has_routes_or_streams: false };
+    manifest.state = AppState::Commands { segments: vec![segment] };
     store.write(&manifest.name(), manifest.encode().unwrap()).await.unwrap();
 
     let file = history.open().await;

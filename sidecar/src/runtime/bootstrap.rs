@@ -103,7 +103,7 @@ pub async fn run(
     let live_responses = agent.features().live_responses.clone();
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)).with_live_responses(live_responses));
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
-        app.require_hook(hook);
+        app.require_hook(hook, locations.api);
     }
     agent.features().snapshots.attach(log.clone());
     let dependencies = Dependencies { log: log.clone(), app: app.clone(), life: detector };

@@ -139,7 +139,7 @@ fn window(capture: &Capture, base: Option<Manifest>) -> Result<Vec<Segment>, Err
     }
     let mut out =
         SegmentWriter { capture, kind: "window", limit: WINDOW_SEGMENT_RECORDS, segments, open: None };
-    capture.export.window(from.max(floor), &mut |position, record| out.push(position, record))?;
+    capture.export.window(from.max(floor), &mut |position, record| out.push(position, record, false))?;
     out.finish()
 }
 
@@ -205,7 +205,8 @@ pub(super) async fn commands(
             if stored.command.request.as_ref().is_some_and(|request| replaces_resource(&rules, request)) {
                 stored.response = None;
             }
-            out.push(stored.position, &stored.encode()?)
+            let has_routes_or_streams = stored.has_routes_or_streams();
+            out.push(stored.position, &stored.encode()?, has_routes_or_streams)
         })?;
         out.finish()
     })
@@ -253,26 +254,34 @@ struct OpenSegment {
     first: Position,
     last: Position,
     records: u64,
+    has_routes_or_streams: bool,
 }
 
 impl SegmentWriter<'_> {
-    fn push(&mut self, position: Position, record: &[u8]) -> Result<(), Error> {
+    fn push(&mut self, position: Position, record: &[u8], has_routes_or_streams: bool) -> Result<(), Error> {
         let open = match &mut self.open {
             Some(open) => open,
             None => {
                 let out = PartWriter::create(&self.capture.staging, self.capture.id.part_name(self.kind))?;
-                self.open.insert(OpenSegment { out, first: position, last: position, records: 0 })
+                self.open.insert(OpenSegment {
+                    out,
+                    first: position,
+                    last: position,
+                    records: 0,
+                    has_routes_or_streams,
+                })
             }
         };
         open.out.record(&[record])?;
         open.last = position;
         open.records += 1;
+        open.has_routes_or_streams |= has_routes_or_streams;
         if open.records == self.limit { self.close() } else { Ok(()) }
     }
 
     fn close(&mut self) -> Result<(), Error> {
-        if let Some(OpenSegment { out, first, last, records }) = self.open.take() {
-            self.segments.push(Segment { part: out.finish()?, first, last, records });
+        if let Some(OpenSegment { out, first, last, records, has_routes_or_streams }) = self.open.take() {
+            self.segments.push(Segment { part: out.finish()?, first, last, records, has_routes_or_streams });
         }
         Ok(())
     }
@@ -308,8 +317,13 @@ mod tests {
     fn commands_come_from_the_newest_snapshot_only_if_all_are_rewritten() {
         let source = |records| {
             let newest = manifest("a", 200);
-            let segment =
-                Segment { part: newest.values.clone(), first: Position(1), last: Position(200), records };
+            let segment = Segment {
+                part: newest.values.clone(),
+                first: Position(1),
+                last: Position(200),
+                records,
+                has_routes_or_streams: false,
+            };
             let stored = [
                 manifest("a", 100),
                 Manifest { state: AppState::Commands { segments: vec![segment] }, ..newest },

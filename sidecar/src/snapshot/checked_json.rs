@@ -20,6 +20,8 @@ pub(super) const ORIGIN_FORMAT: u32 = 3;
 pub(super) const RESYNC_FORMAT: u32 = 4;
 /// The version of a manifest whose state is `blocks`.
 pub(super) const BLOCKS_FORMAT: u32 = 5;
+/// The version of a manifest whose commands have routes or streamed responses. An older sidecar would replay them without.
+pub(super) const CALLS_FORMAT: u32 = 6;
 
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
@@ -44,7 +46,7 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T,
     let unreadable = |error: serde_json::Error| Error::Failed(format!("cannot parse {name}: {error}"));
     let Versioned::<serde_json::Value> { format, content } =
         serde_json::from_str(json).map_err(unreadable)?;
-    if !(FORMAT..=BLOCKS_FORMAT).contains(&format) {
+    if !(FORMAT..=CALLS_FORMAT).contains(&format) {
         return Err(Error::Failed(format!("{name} has snapshot format {format}; upgrade this sidecar")));
     }
     serde_json::from_value(content).map_err(unreadable)
@@ -63,8 +65,8 @@ mod tests {
             flipped[at] ^= 1;
             assert_eq!(decode::<Vec<String>>("m", &flipped), Err(Error::Damaged("m".into())));
         }
-        let json = r#"{"format":6,"content":[]}"#;
+        let json = r#"{"format":7,"content":[]}"#;
         let newer = decode::<Vec<String>>("m", format!("{json}\n{:x}\n", Sha256::digest(json)).as_bytes());
-        assert_eq!(newer, Err(Error::Failed("m has snapshot format 6; upgrade this sidecar".into())));
+        assert_eq!(newer, Err(Error::Failed("m has snapshot format 7; upgrade this sidecar".into())));
     }
 }

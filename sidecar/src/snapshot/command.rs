@@ -13,17 +13,21 @@ use std::io;
 use bytes::Bytes;
 use decree_wire::command::{Command, Identity, Request};
 use decree_wire::comparison::ResponseFingerprint;
+use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 use decree_wire::record::MAX_HEADERS;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::calls::Recording;
+use crate::protocol::calls::message::is_stream;
 use crate::protocol::calls::records::Responses;
 use crate::protocol::note::StreamStop;
 
 /// The version byte in front of the [`OriginalResponse`] and the aborted status. Those of another version are ignored.
 const RESPONSE_FORMAT: u8 = 1;
+/// That byte if the command's routes follow too. The manifest's format keeps older sidecars from ignoring them.
+const ROUTES_FORMAT: u8 = 2;
 
 /// A command that the application processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +63,9 @@ pub(crate) struct OriginalResponse {
 pub(crate) struct StoredCalls {
     pub(crate) upstreams: Vec<String>,
     pub(crate) responses: Responses,
+    /// They are stored at the end of the record.
+    #[serde(skip)]
+    pub(crate) routed: Routes,
 }
 
 /// The postcard layout. It is separate from [`Command`], so that a new field there cannot change the format.
@@ -93,14 +100,20 @@ type RequestLayout = (String, String, Vec<(String, Bytes)>);
 
 impl StoredCommand {
     pub(crate) fn recording(&self) -> Recording<'_> {
-        let StoredCalls { upstreams, responses } = &self.calls;
+        let StoredCalls { upstreams, responses, routed } = &self.calls;
         Recording {
             upstreams,
+            routed: Some(routed),
             normalizes: true,
             stored: Some(responses),
             aborted_status: self.aborted_status,
             ..Recording::default()
         }
+    }
+
+    /// Whether a sidecar below protocol level 22 would misread it.
+    pub(crate) fn has_routes_or_streams(&self) -> bool {
+        !self.calls.routed.is_empty() || self.calls.responses.values().any(|response| is_stream(response))
     }
 
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
@@ -149,6 +162,9 @@ impl StoredCommand {
         };
         let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
         let encoded = match (response, aborted_status) {
+            response if !calls.routed.is_empty() => {
+                postcard::to_stdvec(&(layout, trailer, &calls, ROUTES_FORMAT, response, &calls.routed))
+            }
             (None, None) if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
             (None, None) if trailer != Trailer::default() => postcard::to_stdvec(&(layout, trailer)),
             (None, None) => postcard::to_stdvec(&layout),
@@ -165,9 +181,14 @@ impl StoredCommand {
     pub(crate) fn decode(record: &[u8]) -> io::Result<Self> {
         let (stored, rest): (Layout, _) = postcard::take_from_bytes(record).map_err(io::Error::other)?;
         let (Trailer { failed, stream_stop }, rest) = take_or_default(rest)?;
-        let (calls, rest) = take_or_default(rest)?;
+        let (mut calls, rest): (StoredCalls, _) = take_or_default(rest)?;
         let (response, aborted_status) = match rest {
             [RESPONSE_FORMAT, rest @ ..] => postcard::from_bytes(rest).map_err(io::Error::other)?,
+            [ROUTES_FORMAT, rest @ ..] => {
+                let (response, routed) = postcard::from_bytes(rest).map_err(io::Error::other)?;
+                calls.routed = routed;
+                response
+            }
             _ => (None, None),
         };
         // No valid record has this many, and a much larger count would overflow the delivery's `HeaderMap`.
@@ -253,8 +274,8 @@ mod tests {
 
         bytes.extend(b"\x01\x01u\x01\x01h\x03\x01r");
         let responses = [(CallId { hash: "h".into(), occurrence: 3 }, "r".into())].into();
-        let stored =
-            StoredCommand { calls: StoredCalls { upstreams: vec!["u".into()], responses }, ..stored };
+        let calls = StoredCalls { upstreams: vec!["u".into()], responses, ..StoredCalls::default() };
+        let stored = StoredCommand { calls, ..stored };
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
         assert_eq!(StoredCommand::decode(&[&bytes[..], b"\x7fnewer"].concat()).unwrap(), stored);
@@ -270,6 +291,34 @@ mod tests {
         let stored = StoredCommand { response, aborted_status: Some(200), ..stored };
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
+    }
+
+    #[test]
+    fn format_2_adds_the_routes_and_is_stable() {
+        let routed = Routes::from([("u".into(), "http://a".into())]);
+        let mut stored = StoredCommand {
+            position: Position(7),
+            log_time: 1,
+            identity: Identity { source: "s".into(), id: "i".into() },
+            succeeded: Some(true),
+            stream_stop: None,
+            aborted_status: Some(200),
+            calls: StoredCalls { upstreams: vec!["u".into()], responses: Responses::new(), routed },
+            response: None,
+            command: Command::default(),
+        };
+        let bytes =
+            b"\x07\x02\x01s\x01i\x01\0\0\0\0\0\0\0\0\0\0\0\x01\x01u\0\x02\0\x01\xc8\x01\x01\x01u\x08http://a";
+        assert_eq!(stored.clone().encode().unwrap(), bytes);
+        assert_eq!(StoredCommand::decode(bytes).unwrap(), stored);
+        assert_eq!(stored.recording().routed, Some(&stored.calls.routed));
+        assert!(stored.has_routes_or_streams());
+
+        stored.calls.routed.clear();
+        for (response, is_new) in [("\x28", false), ("\x02", true)] {
+            stored.calls.responses.insert(CallId { hash: "h".into(), occurrence: 0 }, response.into());
+            assert_eq!(stored.has_routes_or_streams(), is_new);
+        }
     }
 
     #[test]

@@ -169,6 +169,9 @@ pub(crate) struct Segment {
     pub(crate) first: Position,
     pub(crate) last: Position,
     pub(crate) records: u64,
+    /// Whether any of its commands has routes or a streamed response.
+    #[serde(default, rename = "routesOrStreams", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_routes_or_streams: bool,
 }
 
 impl Manifest {
@@ -182,7 +185,11 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, Error> {
-        if matches!(self.state, AppState::Blocks(_)) {
+        if let AppState::Commands { segments } = &self.state
+            && segments.iter().any(|segment| segment.has_routes_or_streams)
+        {
+            checked_json::encode_as(checked_json::CALLS_FORMAT, self)
+        } else if matches!(self.state, AppState::Blocks(_)) {
             checked_json::encode_as(checked_json::BLOCKS_FORMAT, self)
         } else if self.events.pending.is_some() {
             checked_json::encode_as(checked_json::RESYNC_FORMAT, self)
@@ -394,6 +401,20 @@ pub(crate) mod tests {
             &UnaffectedClasses::default(),
             &lineage()
         ));
+    }
+
+    #[test]
+    fn only_commands_with_routes_or_streams_need_format_6() {
+        for (has_routes_or_streams, start) in [(false, r#"{"format":1,"#), (true, r#"{"format":6,"#)] {
+            let mut manifest = manifest("a", 1);
+            let part = manifest.values.clone();
+            let segment =
+                Segment { part, first: Position(1), last: Position(1), records: 1, has_routes_or_streams };
+            manifest.state = AppState::Commands { segments: vec![segment] };
+            let encoded = manifest.encode().unwrap();
+            assert!(encoded.starts_with(start.as_bytes()));
+            assert_eq!(checked_json::decode("m", &encoded), Ok(manifest));
+        }
     }
 
     #[test]

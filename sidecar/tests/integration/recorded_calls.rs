@@ -188,6 +188,42 @@ fn redirects_are_followed_once_from_the_level_that_an_agent_asks_for() {
 }
 
 #[test]
+fn a_routed_call_goes_only_to_the_origin_that_it_names_and_keeps_real_urls() {
+    let mut class = Class::start(1);
+    // It makes the agent ask for the level, so that the upgrade can be awaited.
+    class.ask(0, "/moved?/random");
+    let listed = class.mirror();
+    let unlisted = class.mirror();
+    class.upgrade(&listed);
+    let url = class.url.clone();
+    for (origin, path, expected, calls) in [
+        (&url, "/random", "200 ", 1),
+        (&listed, "/random", "502 ", 0),
+        (&url.replace("http:", "https:"), "/random", "502 ", 0),
+        (&url, "/accepted?jobs/7", "202 jobs/7 ", 1),
+        (&url, &format!("/moved?{listed}/accepted?7"), &format!("202 {listed}/7 "), 2),
+        (&url, &format!("/moved?{unlisted}/random"), &format!("307 {unlisted}/random "), 1),
+    ] {
+        let before = class.calls().len();
+        let answer = class.ask(0, &format!("{origin} {path}")).body;
+        assert!(answer.starts_with(expected), "{origin} {path}: {answer}");
+        assert_eq!(class.calls().len() - before, calls, "{origin} {path}");
+    }
+
+    // A call outside a command is checked too.
+    let before = class.calls().len();
+    let [refused, passed] = [&listed, &url].map(|origin| {
+        let headers = [("decree-command", "none"), ("decree-origin", origin), ("decree-accept-stream", "1")];
+        request(class.members.all[0].api(), "GET", "/v1/upstreams/llm/random", &headers, "")
+    });
+    assert!(refused.status == 502 && refused.body.contains("matchUrl"), "{refused:?}");
+    assert_eq!((passed.status, class.calls().len() - before), (200, 1));
+    for headers in class.calls() {
+        assert!(headers.keys().all(|name| !name.as_str().starts_with("decree-")), "{headers:?}");
+    }
+}
+
+#[test]
 fn uploads_from_before_and_after_their_boundary_is_ignored_are_replayed_and_restored() {
     let mut class = Class::start(3);
     let earlier = class.ask(0, "/upload/fixed").body;

@@ -91,6 +91,10 @@ pub struct Extensions {
     /// Set if the local API is restricted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub local_api: Option<LocalApi>,
+    /// The upstreams that take routed calls for any origin, because a flag has replaced their URL. Set only by `decree dev`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stand_ins: Vec<String>,
     /// Set only by `decree replay`.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -8,7 +8,26 @@ use std::str::FromStr;
 pub type Routes = BTreeMap<String, String>;
 
 /// The maximum length of a prefix in bytes.
-pub const MAX_PREFIX: usize = 512;
+const MAX_PREFIX: usize = 512;
+/// The maximum length of [`list`] in bytes. Common servers refuse a header of 8 KiB.
+pub const MAX_LIST: usize = 4096;
+
+/// What follows the address in the header [`ROUTES_HEADER`](super::ROUTES_HEADER).
+#[must_use]
+pub fn list(routes: &Routes) -> String {
+    let pairs: Vec<_> = routes.iter().map(|(name, prefix)| format!("{name}={prefix}")).collect();
+    pairs.join(" ")
+}
+
+/// Whether both URLs are valid, and have the same scheme, host and port. The path of neither matters.
+#[must_use]
+pub fn is_same_origin(left: &str, right: &str) -> bool {
+    let origin = |url: &str| {
+        let end = url.match_indices('/').nth(2).map_or(url.len(), |(slash, _)| slash);
+        url[..end].parse::<Prefix>().ok()
+    };
+    origin(left).is_some_and(|left| Some(left) == origin(right))
+}
 
 /// A URL prefix in its normal form: the scheme and host in lower case, no default port and no trailing slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,12 +41,6 @@ impl Prefix {
     #[must_use]
     pub fn origin(&self) -> &str {
         &self.origin
-    }
-
-    /// The path, which is empty or begins with `/`.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        &self.path
     }
 }
 
@@ -91,9 +104,18 @@ mod tests {
             ("http://[::1]:8080/@me", "http://[::1]:8080", "/@me"),
         ] {
             let prefix: Prefix = url.parse().unwrap();
-            assert_eq!((prefix.origin(), prefix.path()), (origin, path));
+            assert_eq!((prefix.origin(), prefix.path.as_str()), (origin, path));
             assert_eq!(prefix.to_string().parse(), Ok(prefix));
         }
+    }
+
+    #[test]
+    fn an_origin_is_the_scheme_the_host_and_the_port() {
+        assert!(is_same_origin("https://A:443/v1/../é?b", "https://a"));
+        for other in ["http://a:443", "https://a:8443", "https://a.b", "https://a@b", "a", ""] {
+            assert!(!is_same_origin("https://a", other), "{other}");
+        }
+        assert!(!is_same_origin("", ""));
     }
 
     #[test]

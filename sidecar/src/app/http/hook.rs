@@ -21,9 +21,11 @@ use crate::hook::Installed;
 
 pub(crate) mod clock;
 pub(crate) mod report;
+mod routes;
 
 use clock::ReplayClock;
 use report::Report;
+use routes::RouteHeaders;
 
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -40,6 +42,7 @@ pub(super) struct HookClient {
     needed: AtomicU32,
     /// The last fields of the header for the next delivery of each position.
     guards: Mutex<BTreeMap<Position, String>>,
+    pub(super) routes: RouteHeaders,
     pub(super) clock: Arc<ReplayClock>,
 }
 

@@ -233,7 +233,8 @@ fn stored_calls(entry: &Decided, records: &dyn CallRecords) -> Result<StoredCall
     let found = block_on(unconstrained(timeout(STALL_TIMEOUT, records.responses(position, span))));
     let missing =
         || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
-    Ok(StoredCalls { upstreams, responses: found.and_then(Result::ok).flatten().ok_or_else(missing)? })
+    let responses = found.and_then(Result::ok).flatten().ok_or_else(missing)?;
+    Ok(StoredCalls { upstreams, responses, routed: entry.settings.class.extensions.routed.clone() })
 }
 
 /// The status of a command's response, if the application aborted it. The notes lie where recorded calls would.

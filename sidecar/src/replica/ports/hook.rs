@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 
 use crate::app::HealthError;
@@ -35,6 +36,9 @@ pub(crate) trait Hook: Send + Sync + fmt::Debug {
 
     /// Appends `fields` to the hook's header in the next delivery of `position`.
     fn guard(&self, position: Position, fields: String);
+
+    /// Passes `routes` to the hook in the next delivery of `position`.
+    fn route(&self, position: Position, routes: &Routes);
 }
 
 #[async_trait]
@@ -45,5 +49,9 @@ impl Hook for HttpApp {
 
     fn guard(&self, position: Position, fields: String) {
         self.guard_delivery(position, fields);
+    }
+
+    fn route(&self, position: Position, routes: &Routes) {
+        self.route_delivery(position, routes);
     }
 }

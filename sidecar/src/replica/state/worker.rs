@@ -12,6 +12,7 @@ use std::fs;
 use std::time::Duration;
 
 use decree_wire::heartbeat::Trouble;
+use decree_wire::hook::route::Routes;
 use decree_wire::key::Key;
 use decree_wire::position::Position;
 use decree_wire::settings::ClassSettings;
@@ -224,6 +225,11 @@ impl Worker {
         self.access.hook.guard(position, format!(" {process} {handler}"));
     }
 
+    /// Passes `routes` to the hook in the next delivery of `position`.
+    pub(crate) fn route(&self, position: Position, routes: &Routes) {
+        self.access.hook.route(position, routes);
+    }
+
     /// The labels of the running handlers, if the application responds.
     pub(crate) async fn running(&self) -> Vec<String> {
         self.access.hook.probe(None, PROBE_TIMEOUT).await.ok().flatten().unwrap_or_default().running
@@ -365,6 +371,8 @@ mod tests {
         fn guard(&self, _: Position, fields: String) {
             *self.1.lock() = fields;
         }
+
+        fn route(&self, _: Position, _: &Routes) {}
     }
 
     struct Pod {

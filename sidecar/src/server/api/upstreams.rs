@@ -3,6 +3,7 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use decree_wire::attributes::header::COMMAND;
+use decree_wire::hook::ORIGIN_HEADER;
 use decree_wire::position::Position;
 use decree_wire::shown::truncate;
 use http::{HeaderValue, StatusCode};
@@ -25,7 +26,13 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
     let rest = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix(PREFIX));
     let rest = rest.unwrap_or_default();
     let (name, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let destination = Destination { agent: state.agent.clone(), name: name.into(), target: target.into() };
+    let origin = request.headers().get(ORIGIN_HEADER);
+    let destination = Destination {
+        agent: state.agent.clone(),
+        name: name.into(),
+        target: target.into(),
+        origin: origin.map(|origin| String::from_utf8_lossy(origin.as_bytes()).into_owned()),
+    };
     hop_by_hop::strip(request.headers_mut());
     let mark = request.headers_mut().remove(COMMAND);
 

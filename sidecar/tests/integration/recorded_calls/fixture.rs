@@ -1,5 +1,6 @@
 //! A class whose application calls a model at the path in each command, and stores the answer. The query `reject` or
-//! `abort` says what it does with its own response if the call fails.
+//! `abort` says what it does with its own response if the call fails. With an origin and a space before the path, it
+//! makes the call as a hook routes it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use decree_wire::group::Durability;
+use decree_wire::hook::{ACCEPT_STREAM_HEADER, ORIGIN_HEADER, ROUTES_HEADER};
 use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECORDING_LEVEL};
 use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
@@ -102,7 +104,17 @@ impl App {
                     let body = format!("--{boundary}\r\n\r\nfile\r\n--{boundary}--\r\n");
                     return request(api, "POST", "/v1/upstreams/llm/upload", &headers, &body);
                 }
-                let headers = [("x-agent", &*agent.to_string()), ("authorization", "placeholder")];
+                let agent = agent.to_string();
+                let mut headers = vec![("x-agent", agent.as_str()), ("authorization", "placeholder")];
+                let mut path = path.as_str();
+                if let Some((origin, rest)) = path.split_once(' ') {
+                    headers.extend([
+                        (ORIGIN_HEADER, origin),
+                        (ACCEPT_STREAM_HEADER, "1"),
+                        (ROUTES_HEADER, "a"),
+                    ]);
+                    path = rest;
+                }
                 let body = if path == "/without-prompt" { "" } else { prompt };
                 request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, body)
             };
@@ -134,6 +146,8 @@ impl App {
 pub(super) struct Class {
     pub(super) members: Members,
     pub(super) model: Arc<Model>,
+    /// The URL of the upstream `llm`.
+    pub(super) url: String,
     /// The body of the calls of applications that start from now on.
     pub(super) prompt: &'static str,
     apps: Vec<(u16, Option<App>)>,
@@ -151,8 +165,8 @@ impl Class {
         let model = Arc::<Model>::default();
         let address = runtime.block_on(web::serve(Router::new().fallback(respond).with_state(model.clone())));
         let breaker = json!({"timeoutMs": 600_000});
-        let upstream =
-            json!({"name": "llm", "url": format!("http://{address}"), "timeoutMs": 3000, "breaker": breaker});
+        let url = format!("http://{address}");
+        let upstream = json!({"name": "llm", "url": url, "timeoutMs": 3000, "breaker": breaker});
         let members = Members::fixed(agents, Durability::Quorum, |document| {
             let features = json!({"upstreams": [upstream], "snapshots": {"everyCommands": 1000}});
             document.features = serde_json::from_value(features).unwrap();
@@ -169,7 +183,7 @@ impl Class {
             member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
             (port, None)
         });
-        let mut class = Self { apps: apps.collect(), members, model, prompt: "", commands: 0, runtime };
+        let mut class = Self { apps: apps.collect(), members, model, url, prompt: "", commands: 0, runtime };
         for n in 0..agents {
             class.restart_app(n);
         }

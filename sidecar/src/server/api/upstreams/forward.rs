@@ -3,6 +3,8 @@
 use axum::extract::Request;
 use axum::response::Response;
 use decree_wire::attributes::TRACEPARENT;
+use decree_wire::hook::route::is_same_origin;
+use decree_wire::hook::{ACCEPT_STREAM_HEADER, ORIGIN_HEADER, ROUTES_HEADER, STREAM_HEADER};
 use decree_wire::proposal::trace_context;
 use decree_wire::shown::truncate;
 use http::{HeaderValue, StatusCode, Uri};
@@ -19,11 +21,32 @@ pub(super) struct Destination {
     pub(super) agent: Agent,
     pub(super) name: String,
     pub(super) target: String,
+    /// The origin that the application named, if the hook has routed the call.
+    pub(super) origin: Option<String>,
 }
 
 impl Destination {
+    /// Fails if a routed call would take the application's credentials to an origin that it did not name. The routes are
+    /// in the log and the URL is in the configuration, so the two can disagree.
     pub(super) fn url(&self) -> Result<Uri, Error> {
-        self.agent.features().upstreams.url(&self.name, &self.target)
+        let url = self.agent.features().upstreams.url(&self.name, &self.target)?;
+        if let Some(origin) = &self.origin
+            && !is_same_origin(origin, &url.to_string())
+            && !self.is_stand_in()
+        {
+            return Err(Error::Failed(format!(
+                "the application called {}, but the upstream's url has another origin; give url and matchUrl the same \
+                 scheme, host and port",
+                truncate(origin)
+            )));
+        }
+        Ok(url)
+    }
+
+    /// Whether a flag of `decree dev` or `decree replay` has chosen the upstream's URL. A backtest has no other URLs.
+    fn is_stand_in(&self) -> bool {
+        let features = self.agent.features();
+        features.is_backtest() || features.extensions().extensions.stand_ins.contains(&self.name)
     }
 
     pub(super) async fn send(&self, request: Request) -> Result<Response, Error> {
@@ -43,6 +66,9 @@ impl Destination {
             let budget = budget.ok_or_else(|| Error::Failed("the backtest has not started".into()))?;
             budget.take().map_err(|error| Error::Failed(error.to_string()))?;
         }
+        for header in [ORIGIN_HEADER, ROUTES_HEADER, ACCEPT_STREAM_HEADER] {
+            request.headers_mut().remove(header);
+        }
         let (parent, trace_state) = trace_context(request.headers());
         let mut span =
             features.tracing.start("upstream", SpanKind::Client, parent.as_deref(), trace_state.as_deref());
@@ -59,6 +85,8 @@ impl Destination {
         }
         let mut response = result?;
         hop_by_hop::strip(response.headers_mut());
+        // The hook relies on the framing that this header promises.
+        response.headers_mut().remove(STREAM_HEADER);
         Ok(response)
     }
 

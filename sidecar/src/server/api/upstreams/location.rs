@@ -49,9 +49,36 @@ pub(super) fn rewrite(headers: &mut HeaderMap, recorded: &[(String, Url)], curre
     }
 }
 
+/// Resolves each relative URL against `request`, which the application does not know after a redirect.
+pub(super) fn make_absolute(headers: &mut HeaderMap, request: &Url) {
+    for header in HEADERS {
+        let value = headers.get(header).and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
+        if let Some(relative) = value.filter(|value| Url::parse(value).is_err())
+            && let Ok(url) = request.join(relative)
+            && let Ok(value) = HeaderValue::try_from(url.as_str())
+        {
+            headers.insert(header, value);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_relative_location_is_made_absolute() {
+        for (location, expected) in [
+            ("7?a=%2F#top", "https://a/v1/jobs/7?a=%2F#top"),
+            ("//b/x", "https://b/x"),
+            ("HTTPS://B:443/a/../x", "HTTPS://B:443/a/../x"),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.append("location", HeaderValue::from_static(location));
+            make_absolute(&mut headers, &Url::parse("https://a/v1/jobs/").unwrap());
+            assert_eq!(headers["location"], expected);
+        }
+    }
 
     #[test]
     fn every_location_leads_back_to_the_sidecar() {

@@ -18,6 +18,9 @@ const CROSS_ORIGIN_HEADERS: [&str; 7] =
     ["accept", "accept-encoding", "idempotency-key", "range", "traceparent", "tracestate", "user-agent"];
 
 /// Returns the first response that is not a redirect. Connects only to the origins of configured upstreams.
+///
+/// The application made a routed call with the real URL, so it gets the real URLs back. That includes a redirect to any
+/// other origin, which it then follows as it would without Decree.
 pub(super) async fn follow(
     destination: &Destination,
     command: &CommandCalls,
@@ -27,21 +30,31 @@ pub(super) async fn follow(
     let mut uri = destination.url()?;
     let mut url = Url::parse(&uri.to_string()).map_err(|_| Error::BadRequest("the URL is invalid"))?;
     let mut upstreams = destination.agent.features().upstreams.base_urls();
-    for _ in 0..=MAX_REDIRECTS {
+    let is_routed = destination.origin.is_some();
+    for redirects in 0..=MAX_REDIRECTS {
         let mut response = destination.send_to(&name, uri, request.clone().map(Body::from)).await?;
         let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
         let target = if is_redirect { response.headers().get(header::LOCATION) } else { None };
         let Some(value) = target else {
-            upstreams.retain(|(name, _)| command.records(name));
-            location::rewrite(response.headers_mut(), &upstreams, &name, &url);
+            if !is_routed {
+                upstreams.retain(|(name, _)| command.records(name));
+                location::rewrite(response.headers_mut(), &upstreams, &name, &url);
+            } else if redirects > 0 {
+                location::make_absolute(response.headers_mut(), &url);
+            }
             return Ok(response);
         };
         let invalid = || Error::Failed("it redirected to an invalid URL".into());
         let next = location::resolve(&url, value).ok_or_else(invalid)?;
-        let (owner, _) = location::find(&upstreams, &name, &next).ok_or_else(|| {
+        let Some((owner, _)) = location::find(&upstreams, &name, &next) else {
+            if is_routed {
+                location::make_absolute(response.headers_mut(), &url);
+                return Ok(response);
+            }
             let origin = next.origin().ascii_serialization();
-            Error::Failed(format!("it redirected to {}; add that URL to spec.upstreams", truncate(&origin)))
-        })?;
+            let origin = truncate(&origin);
+            return Err(Error::Failed(format!("it redirected to {origin}; add that URL to spec.upstreams")));
+        };
         adapt(&mut request, response.status(), next.origin() == url.origin());
         name = owner.to_owned();
         uri = next.as_str().parse().map_err(|_| invalid())?;
