@@ -9,7 +9,7 @@ use decree_wire::hook::{
     Capability, GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL,
     GENERATOR_7_LEVEL, choose_generator,
 };
-use decree_wire::settings::{DETERMINISTIC_LEVEL, Settings};
+use decree_wire::settings::{ClassExtensions, DETERMINISTIC_LEVEL, Settings};
 
 use crate::controller::conditions::find_true;
 use crate::controller::engine::observed::Fetched;
@@ -78,21 +78,34 @@ pub(super) fn stored_alert(object: &DecisionEngine) -> Option<Alert> {
 pub(super) fn report(settings: &Settings, object: &DecisionEngine, alerts: &mut Vec<Alert>) {
     alerts.retain(|alert| alert.reason != CONDITION);
     let mut sentences = Vec::new();
+    let mut has_weak_signatures = false;
+    let mut lacks_calls = false;
     for class in unset(object) {
-        if let Some(generator) =
-            settings.generator(class).filter(|generator| !Capability::SignatureNonces.is_in(*generator))
-        {
+        let Some(generator) = settings.generator(class) else { continue };
+        let is_weak = !Capability::SignatureNonces.is_in(generator);
+        let is_lacking = settings.classes.get(class).is_some_and(|class| {
+            let ClassExtensions { routed, streamed, .. } = &class.extensions;
+            !routed.is_empty() && !Capability::Routes.is_in(generator)
+                || !streamed.is_empty() && !Capability::StreamedCalls.is_in(generator)
+        });
+        if is_weak || is_lacking {
             sentences.push(format!("{}{generator} from its log.", message_prefix(class)));
         }
+        has_weak_signatures |= is_weak;
+        lacks_calls |= is_lacking;
     }
-    if !sentences.is_empty() {
-        let message = format!(
-            "{} Its signatures can reveal their key. Set app.deterministic.generator to {} or later.",
-            sentences.join(" "),
-            Capability::SignatureNonces.first_generator()
-        );
-        alerts.push(Alert { reason: CONDITION, message });
+    if sentences.is_empty() {
+        return;
     }
+    if has_weak_signatures {
+        sentences.push("Its signatures can reveal their key.".into());
+    }
+    if lacks_calls {
+        sentences.push("The matchUrl and stream of upstreams do not take effect in it.".into());
+    }
+    let needed = if lacks_calls { Capability::Routes } else { Capability::SignatureNonces };
+    sentences.push(format!("Set app.deterministic.generator to {} or later.", needed.first_generator()));
+    alerts.push(Alert { reason: CONDITION, message: sentences.join(" ") });
 }
 
 #[cfg(test)]
@@ -186,6 +199,20 @@ mod tests {
             state.read = None;
             assert_eq!(log_actions(&plan(&unnamed(), &state)), [""; 0], "after a restart");
         }
+    }
+
+    #[test]
+    fn routes_are_reported_until_the_class_has_their_generator() {
+        let mut routing = unnamed();
+        routing.classes[0].settings.extensions.routed.insert("llm".into(), "https://llm".into());
+        let message = |generator| {
+            let alerts = plan(&routing, &recreated(settings(generator, 22))).alerts;
+            alerts.into_iter().find(|alert| alert.reason == CONDITION).map(|alert| alert.message)
+        };
+        let expected = "Class opa keeps generator 6 from its log. The matchUrl and stream of upstreams do not take \
+                        effect in it. Set app.deterministic.generator to 7 or later.";
+        assert_eq!(message(6).as_deref(), Some(expected));
+        assert_eq!(message(7), None);
     }
 
     #[test]

@@ -16,8 +16,9 @@ use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings,
     DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
     INDEXES_LEVEL, NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL,
-    RECORDING_LEVEL, REFUSALS_LEVEL, RESYNC_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL,
-    SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
+    RECORDING_LEVEL, REFUSALS_LEVEL, RESYNC_LEVEL, ROUTES_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL,
+    SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, STREAMED_CALLS_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
+    TOTALS_LEVEL,
 };
 
 use super::{generator, read_only, resync};
@@ -56,6 +57,8 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         newest_supported(fetched),
         generator::newest_level(fetched),
         request::level(&fetched.object).ok().flatten().filter(|level| *level > BASE_LEVEL),
+        routes_calls(engine).then_some(ROUTES_LEVEL),
+        streams_calls(engine).then_some(STREAMED_CALLS_LEVEL),
         excludes_paths(engine).then_some(BLOCKS_LEVEL),
         opts_in_to(engine, Capability::ChildSeeds).then_some(GENERATOR_7_LEVEL),
         opts_in_to(engine, Capability::HandlerCalls).then_some(GENERATOR_6_LEVEL),
@@ -143,6 +146,14 @@ fn has_batches_or_events(engine: &Engine) -> bool {
 
 fn records_calls(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.recorded.is_empty())
+}
+
+fn routes_calls(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.routed.is_empty())
+}
+
+fn streams_calls(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.streamed.is_empty())
 }
 
 fn ignores_state(engine: &Engine) -> bool {
@@ -277,6 +288,16 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         (opts_in_to(engine, Capability::HandlerCalls), GENERATOR_6_LEVEL, "Generator 6 does not take effect"),
         (opts_in_to(engine, Capability::ChildSeeds), GENERATOR_7_LEVEL, "Generator 7 does not take effect"),
         (excludes_paths(engine), BLOCKS_LEVEL, "snapshot.volume.exclude does not take effect"),
+        (
+            routes_calls(engine),
+            ROUTES_LEVEL,
+            "Calls under an upstream's matchUrl are direct and not recorded",
+        ),
+        (
+            streams_calls(engine),
+            STREAMED_CALLS_LEVEL,
+            "Responses of upstreams with stream are recorded whole",
+        ),
         (true, requested, "The annotation decree.dev/protocol-level does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
@@ -449,6 +470,21 @@ pub(super) mod tests {
     fn with_keys(mut engine: Engine) -> Engine {
         engine.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
         engine
+    }
+
+    #[test]
+    fn routes_and_streams_wait_for_every_sidecar() {
+        let mut routing = example();
+        routing.classes[0].settings.extensions.routed.insert("llm".into(), "https://llm".into());
+        let mut streaming = example();
+        streaming.classes[0].settings.extensions.streamed.push("llm".into());
+        for (engine, field) in [(routing, "matchUrl"), (streaming, "stream")] {
+            let (level, alert) = next(&engine, &agents(&[22, 21]), Some(21));
+            let message = alert.unwrap().message;
+            assert!(message.contains(field) && message.contains("Waiting for opa-1."), "{message}");
+            assert_eq!(level, Some(21));
+            assert_eq!(next(&engine, &agents(&[22, 22]), Some(21)), (Some(22), None));
+        }
     }
 
     #[test]
