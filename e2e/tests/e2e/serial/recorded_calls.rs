@@ -100,13 +100,13 @@ fn the_replicas_stay_equal_on_pulsar() -> Result<()> {
     })
 }
 
-/// The manual's engine for a Node application. Creates its Secret.
+/// The manual's engine for a Node application with an edited base URL. Creates its Secret.
 fn engine(namespace: &Namespace) -> Result<Value> {
     namespace.apply_secret("llm-key", &[("Authorization", "Bearer key")])?;
     let mut engine = guides::example(guides::after(GUIDE, "Record calls")?)?;
-    let upstream = &mut engine["spec"]["upstreams"][0];
-    upstream["url"] = json!("http://llm:8000");
-    upstream["timeout"] = json!("5m");
+    let headers = json!({"secret": {"name": "llm-key"}});
+    engine["spec"]["upstreams"][0] =
+        json!({"name": "llm", "url": "http://llm:8000", "timeout": "5m", "record": true, "headers": headers});
     let request = json!({"method": "PUT", "path": "/ticks"});
     engine["spec"]["schedules"] = json!([{"name": "tick", "cron": "*/2 * * * * *", "request": request}]);
     engine["spec"]["agents"][0]["app"]["deterministic"]["runtime"] = json!("Node");

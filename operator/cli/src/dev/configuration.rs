@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use decree_crds::DecisionEngineSpec;
+use decree_crds::{DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::credentials::Data;
 use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::local_api;
@@ -26,6 +26,7 @@ use decree_wire::document::snapshots::Source;
 use decree_wire::document::{self, Document};
 use decree_wire::entropy::EntropyKey;
 use decree_wire::group::Durability;
+use decree_wire::hook::route::is_same_origin;
 use decree_wire::hook::{Capability, Runtime};
 use decree_wire::identity::Peer;
 use decree_wire::position::{Incarnation, Position};
@@ -148,18 +149,20 @@ impl Configuration {
         let mut object = spec.engine.clone();
         let mut files = spec.files()?;
         local_api::add_token(&object.spec, None, &mut files);
-        for upstream in &mut object.spec.upstreams {
-            if let Some(local) = upstreams.iter().find(|local| local.name == upstream.name) {
-                upstream.url = local.replace_origin(&upstream.url);
+        let stand_ins = replace_urls(&mut object, spec, upstreams);
+        let mut engine = validate(&object).map_err(|problem| anyhow!(problem.message))?;
+        for upstream in &mut engine.features.upstreams {
+            if let Some(url) = stand_ins.get(&upstream.name) {
+                upstream.url.clone_from(url);
             }
         }
-        let engine = validate(&object).map_err(|problem| anyhow!(problem.message))?;
         let log = Log::Group(Box::new(group(spec, &engine, saved, agents)));
         let mut document = sidecar_config::render(&engine, &saved.id, log);
         let place =
             |position: &u64| Place { log: Incarnation(saved.id.clone()), position: Position(*position) };
         document.skips.skipped = saved.skipped.iter().map(place).collect();
         let mut extensions = extensions::render(&object);
+        extensions.stand_ins = stand_ins.into_keys().collect();
         for rollout in extensions.rollouts.values_mut() {
             rollout.stores_origin = true;
         }
@@ -339,6 +342,31 @@ impl Configuration {
         }
         Ok(())
     }
+}
+
+/// Points the upstreams of `engine` to their local replacements. Returns those that validation would refuse instead,
+/// because they have another origin than their `matchUrl`.
+fn replace_urls(
+    engine: &mut DecisionEngine,
+    spec: &LocalSpec,
+    programs: &[LocalUpstream],
+) -> BTreeMap<String, String> {
+    let additions = engine.spec_additions();
+    let mut stand_ins = BTreeMap::new();
+    for upstream in &mut engine.spec.upstreams {
+        let mut url = spec.stand_ins.get(&upstream.name).unwrap_or(&upstream.url).clone();
+        if let Some(program) = programs.iter().find(|program| program.name == upstream.name) {
+            url = program.replace_origin(&url);
+        }
+        upstream.url = match additions.upstream(&upstream.name).match_url {
+            Some(prefix) if !is_same_origin(&prefix, &url) => {
+                stand_ins.insert(upstream.name.clone(), url);
+                prefix
+            }
+            _ => url,
+        };
+    }
+    stand_ins
 }
 
 fn replaces_commands(source: &Source) -> bool {

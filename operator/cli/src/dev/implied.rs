@@ -20,6 +20,12 @@ pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Objec
     for (field, value) in TRUSTED_FIELDS.iter().filter_map(|field| Some((*field, exported?.get(field)?))) {
         spec[field] = value.clone();
     }
+    // A valid spec has the origin of `matchUrl`. The run replaces it, unless a flag asks for the real service.
+    for upstream in spec.get_mut("upstreams").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(prefix) = upstream.get("matchUrl").cloned() {
+            upstream["url"] = prefix;
+        }
+    }
     for class in spec["agents"].as_array_mut().into_iter().flatten().filter(|class| class.is_object()) {
         if options.class.as_ref().is_none_or(|chosen| class["class"] == chosen.as_str()) {
             set_rules(options, class);

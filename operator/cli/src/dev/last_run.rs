@@ -73,6 +73,8 @@ impl LastRun {
             first_pod: run.first_pod || later.first_pod,
             upstream: [upstream, later.upstream].concat(),
             record: [run.record, later.record].concat(),
+            stream: [run.stream, later.stream].concat(),
+            allow_direct: [run.allow_direct, later.allow_direct].concat(),
             upstream_header: [run.upstream_header, later.upstream_header].concat(),
             upstream_proxy: [run.upstream_proxy, later.upstream_proxy].concat(),
             upstream_sigv4: [run.upstream_sigv4, later.upstream_sigv4].concat(),

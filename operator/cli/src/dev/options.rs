@@ -9,9 +9,10 @@ use decree_crds::engine::agents::Exception;
 use decree_wire::digest_ignore::is_pointer;
 use decree_wire::file_state::{VOLUME, exclusion_error};
 use decree_wire::hook::Runtime;
+use decree_wire::hook::route::Prefix;
 use decree_wire::key::{KeySource, MAX_CONCURRENCY};
 use http::HeaderName;
-use http::uri::PathAndQuery;
+use http::uri::{Authority, PathAndQuery};
 use serde::Serialize;
 
 use super::program::Program;
@@ -34,8 +35,7 @@ Examples:
   decree dev -f engine.yaml -- python app.py
   decree dev --from policy.decree -- python app.py
   decree dev -f engine.yaml --run 'rules=python rules.py' --run 'learner=python learner.py'
-  decree dev --replicate 'POST /' --upstream llm=http://127.0.0.1:8000/v1 --record llm \\
-    -- env 'OPENAI_BASE_URL=http://{api}/v1/upstreams/llm' python agent.py";
+  decree dev --record https://api.openai.com -- python agent.py";
 
 /// Run copies of an application on this machine and keep them in sync
 ///
@@ -211,14 +211,28 @@ pub(crate) struct SpecFlags {
     /// Sets `rollout.initialState: FirstPod`.
     #[arg(long)]
     pub(super) first_pod: bool,
+    /// Let commands call this address directly, without a warning. Use it for calls that change nothing, such as
+    /// those for credentials. Repeat it for several
+    ///
+    /// Sets `app.deterministic.allowDirect` in every class that has a hook.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+    pub(super) allow_direct: Vec<String>,
     /// Add an upstream, or replace its URL. Repeat it for several
     #[arg(long, value_name = "NAME=URL")]
     pub(super) upstream: Vec<Named<String>>,
-    /// Record the calls to this upstream, so that all copies get one response. Repeat it for several
+    /// Record the calls under this URL or to this upstream, so that one copy makes each and all get its response.
+    /// Repeat it for several
     ///
-    /// Sets the upstream's `record`.
+    /// A name sets that upstream's `record`. A URL needs the hook, and no change to the application. It adds an
+    /// upstream that is named after the host, such as api-openai-com, with `matchUrl`, `record`, `stream`,
+    /// `useProxy` and a timeout of 10 minutes. See docs/how-to/upstreams.md#keep-the-applications-urls.
+    #[arg(long, value_name = "URL|NAME", value_parser = parse_recorded)]
+    pub(super) record: Vec<Recorded>,
+    /// Pass this recorded upstream's events and JSON lines on as they arrive. Repeat it for several
+    ///
+    /// Sets the upstream's `stream`.
     #[arg(long, value_name = "NAME")]
-    pub(super) record: Vec<String>,
+    pub(super) stream: Vec<String>,
     /// Add a header to an upstream's calls, with values from the environment: 'llm=Authorization: Bearer $KEY'.
     /// Repeat it for several
     ///
@@ -236,6 +250,13 @@ pub(crate) struct SpecFlags {
     /// Sets the upstream's `sigv4`. The variables must hold an access key.
     #[arg(long, value_name = "NAME=SERVICE/REGION")]
     pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
+}
+
+/// The value of `--record`.
+#[derive(Clone, Debug)]
+pub(super) enum Recorded {
+    Name(String),
+    Url(Prefix),
 }
 
 /// `NAME=VALUE`.
@@ -358,6 +379,21 @@ pub(super) fn parse_concurrency(text: &str) -> Result<u32, String> {
     limit.ok_or(format!("expected a number from 1 to {MAX_CONCURRENCY}"))
 }
 
+fn parse_recorded(text: &str) -> Result<Recorded, String> {
+    // No upstream's name has any of these.
+    if text.contains([':', '/', '.']) {
+        text.parse().map(Recorded::Url).map_err(|error| format!("the URL {error}"))
+    } else {
+        Ok(Recorded::Name(text.into()))
+    }
+}
+
+fn parse_address(text: &str) -> Result<String, &'static str> {
+    let address = text.parse::<Authority>().ok().filter(|_| !text.contains(['@', '*']));
+    let is_valid = address.is_some_and(|address| !address.host().is_empty() && address.port_u16().is_some());
+    is_valid.then(|| text.into()).ok_or("expected a host and a port, such as sts.amazonaws.com:443")
+}
+
 fn parse_header(text: &str) -> Result<String, &'static str> {
     text.parse::<HeaderName>().map(|_| text.into()).map_err(|_| "expected a header's name, such as Cookie")
 }
@@ -459,6 +495,10 @@ mod tests {
             "--upstream=http://a/?b=c",
             "--upstream-header=a=value",
             "--upstream-sigv4=a=bedrock",
+            "--record=api.openai.com",
+            "--record=https://user:key@a",
+            "--allow-direct=a",
+            "--allow-direct=https://a:443",
             "another-command",
         ] {
             assert!(Options::of(&["-f=x", "--run=a=app", flag]).is_err(), "{flag}");

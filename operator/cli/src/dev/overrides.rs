@@ -110,6 +110,23 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
     Ok(())
 }
 
+/// Applies `--allow-direct` to every class of `spec` that has a hook.
+pub(super) fn allow_direct(options: &SpecFlags, spec: &mut Value) -> Result<()> {
+    let classes = spec["agents"].as_array_mut().into_iter().flatten();
+    let hooks = classes.filter_map(|class| class.pointer_mut("/app/deterministic"));
+    let hooks: Vec<_> = hooks.filter(|hook| hook.is_object()).collect();
+    if !options.allow_direct.is_empty() {
+        ensure!(
+            !hooks.is_empty(),
+            "--allow-direct needs the hook. Pass --deterministic python, node or java."
+        );
+        for hook in hooks {
+            extend(&mut hook["allowDirect"], &options.allow_direct);
+        }
+    }
+    Ok(())
+}
+
 /// Applies `--state-in-dir` to the class at `index`.
 pub(super) fn set_state_in_dir(spec: &mut Value, index: usize) {
     if spec["snapshots"].is_null() {
@@ -204,6 +221,18 @@ mod tests {
             applied("--handover", class).unwrap()["rollout"],
             json!({"strategy": "Handover", "timeout": "9s"})
         );
+    }
+
+    #[test]
+    fn addresses_are_accepted_in_every_class_with_a_hook() {
+        let flags =
+            Options::of(&["--allow-direct=a_b:443", "--allow-direct=[::1]:25", "app"]).unwrap().fields;
+        let class = |hook: Value| json!({"app": {"deterministic": hook}});
+        let mut spec = json!({"agents": [class(json!({"allowDirect": ["a_b:443"]})), class(Value::Null)]});
+        allow_direct(&flags, &mut spec).unwrap();
+        let expected = [class(json!({"allowDirect": ["a_b:443", "[::1]:25"]})), class(Value::Null)];
+        assert_eq!(spec["agents"], json!(expected));
+        assert!(allow_direct(&flags, &mut json!({"agents": [{"app": {}}]})).is_err());
     }
 
     #[test]

@@ -1,12 +1,16 @@
 //! Turns the flags or the manifests into the spec of an engine with a local Raft group and the classes that run.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine, labels};
 use decree_operator::model::credentials::{self, Data, Secrets};
 use decree_operator::model::feature_files;
+use decree_operator::model::generator::may_route;
 use decree_operator::model::spellings::compares_files;
+use decree_wire::hook::DEFAULT_GENERATOR;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
@@ -14,6 +18,7 @@ use super::import::Export;
 use super::options::Options;
 use super::program::Program;
 use super::{implied, overrides, upstream_flags};
+use crate::manifest::portable::UNREACHABLE_URL;
 use crate::manifest::{self, ENGINE, GROUP, Object, SECRET};
 
 #[derive(Debug)]
@@ -23,6 +28,8 @@ pub(super) struct LocalSpec {
     pub(super) classes: Vec<LocalClass>,
     pub(super) group: ConsensusGroupSpec,
     secrets: Secrets,
+    /// By upstream name, the URLs that replace those of routed upstreams.
+    pub(super) stand_ins: BTreeMap<String, String>,
     /// How the local run differs from the manifests.
     pub(super) notices: Vec<String>,
 }
@@ -71,11 +78,11 @@ impl LocalSpec {
             }
             overrides::apply(&options.fields, &mut changed.value["spec"]["agents"][index])?;
         }
+        overrides::allow_direct(&options.fields, &mut changed.value["spec"])?;
         let has_secret = |name: &str| find_secret(&objects, name).is_some();
-        let upstream_flags::Effects { secrets, mut notices } =
-            upstream_flags::apply(options, &mut changed.value["spec"], has_secret, |name| {
-                std::env::var(name).ok()
-            })?;
+        let variable = |name: &str| std::env::var(name).ok();
+        let upstream_flags::Effects { secrets, mut notices, routed, mut stand_ins } =
+            upstream_flags::apply(options, &mut changed.value["spec"], has_secret, variable)?;
         let mut engine = changed.engine().map_err(|errors| invalid(&changed, &errors))?;
         let index_of = |agent: &Agent| classes.iter().position(|class| class.name == agent.class);
         for agent in engine.spec.agents.extract_if(.., |agent| index_of(agent).is_none()) {
@@ -105,20 +112,26 @@ impl LocalSpec {
 
         for name in engine.spec.upstreams.iter().map(|upstream| &upstream.name) {
             let has_url = options.fields.upstream.iter().any(|flag| flag.name == *name)
-                || options.run_upstream.iter().any(|flag| flag.name == *name);
+                || options.run_upstream.iter().any(|flag| flag.name == *name)
+                || routed.contains_key(name);
             if options.filename.is_empty() && !has_url {
                 notices.push(format!("new calls to upstream {name} fail without --upstream {name}=URL"));
+                if engine.spec_additions().upstream(name).match_url.is_some() {
+                    stand_ins.insert(name.clone(), UNREACHABLE_URL.into());
+                }
             }
         }
         notices.extend(manifest::warnings(&engine.spec).iter().map(|text| format!("warning: {text}")));
         localize(&mut engine, &mut notices);
         adjust(&mut engine);
+        enable_routes_and_streams(&mut engine, &mut notices);
+        notices.extend(upstream_flags::environment::warnings(&engine, variable));
         for (class, agent) in classes.iter_mut().zip(&engine.spec.agents) {
             class.agents += u8::from(class.copies == 1 && agent.handover().is_some());
         }
         let mut secrets = secrets.into_iter().map(|(name, data)| (name, Some(data))).collect();
         read_secrets(&engine, &objects, &mut secrets)?;
-        let spec = Self { engine, classes, group, secrets, notices };
+        let spec = Self { engine, classes, group, secrets, stand_ins, notices };
         spec.files()?;
         Ok(spec)
     }
@@ -287,6 +300,25 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     for counter in spec.conflict_free.iter_mut().flat_map(|settings| &mut settings.counters) {
         if let Some(key) = counter.key.take() {
             notices.push(format!("counter {} does not use the Redis key {key} locally", counter.name));
+        }
+    }
+}
+
+/// Gives the classes that name no generator one that can route and stream. Otherwise those of an older state directory
+/// would keep theirs, and no flag changes a generator.
+fn enable_routes_and_streams(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
+    let mut additions = engine.spec_additions();
+    if !engine.spec.agents.iter().any(may_route) {
+        for upstream in &mut additions.upstreams {
+            if let Some(prefix) = upstream.match_url.take() {
+                notices.push(format!("calls to {prefix} are direct: no class that runs has a hook for them"));
+            }
+        }
+        engine.set_spec_additions(&additions);
+    }
+    if additions.upstreams.iter().any(|upstream| upstream.stream || upstream.match_url.is_some()) {
+        for hook in engine.spec.agents.iter_mut().flat_map(|class| &mut class.app.deterministic) {
+            hook.generator.get_or_insert(DEFAULT_GENERATOR.cast_signed());
         }
     }
 }

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use decree_operator::model::credentials::Data;
+use decree_wire::hook::route::{Prefix, is_same_origin};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::options::{Named, Options};
+use super::options::{Named, Options, Recorded};
+
+mod by_url;
+pub(super) mod environment;
 
 /// The URL of an upstream that exists only as `--run-upstream`, until its program has a port.
 const LOCAL_URL: &str = "http://127.0.0.1";
@@ -18,6 +22,10 @@ pub(super) struct Effects {
     /// The Secrets that hold the values of `--upstream-header`, by name.
     pub(super) secrets: BTreeMap<String, Data>,
     pub(super) notices: Vec<String>,
+    /// The upstreams of `--record URL`, each with that URL.
+    pub(super) routed: BTreeMap<String, String>,
+    /// The values of `--upstream` that have another origin than the upstream's `matchUrl`, which no valid spec can hold.
+    pub(super) stand_ins: BTreeMap<String, String>,
 }
 
 /// `spec` is valid. `has_secret` says whether the manifests contain a Secret, and `variable` reads the environment.
@@ -29,6 +37,18 @@ pub(super) fn apply(
 ) -> Result<Effects> {
     let mut upstreams = spec["upstreams"].as_array().cloned().unwrap_or_default();
     let mut effects = Effects::default();
+    for recorded in &options.fields.record {
+        let Recorded::Url(prefix) = recorded else { continue };
+        let mut classes = spec["agents"].as_array().into_iter().flatten();
+        ensure!(
+            classes.any(|class| class["app"]["deterministic"].is_object()),
+            "--record with a URL needs the hook. Pass --deterministic python, node or java. In another runtime, pass \
+             --upstream NAME={prefix} --record NAME, and make the application call http://{{api}}/v1/upstreams/NAME."
+        );
+        let name = by_url::record(&mut upstreams, &options.fields.upstream, prefix);
+        effects.notices.push(format!("recording the calls to {prefix} as upstream {name}"));
+        effects.routed.insert(name, prefix.to_string());
+    }
     let mut redirected = BTreeSet::new();
     let urls = options.fields.upstream.iter().map(|flag| (&flag.name, Some(&flag.value)));
     for (name, url) in urls.chain(options.run_upstream.iter().map(|flag| (&flag.name, None))) {
@@ -38,7 +58,12 @@ pub(super) fn apply(
         }
         let upstream = find(&mut upstreams, name)?;
         if let Some(url) = url {
-            upstream["url"] = json!(url);
+            if upstream["matchUrl"].as_str().is_some_and(|prefix| !is_same_origin(prefix, url)) {
+                url.parse::<Prefix>().map_err(|error| anyhow!("the URL of upstream {name} {error}"))?;
+                effects.stand_ins.insert(name.clone(), url.clone());
+            } else {
+                upstream["url"] = json!(url);
+            }
         }
         if !url.is_some_and(|url| url.starts_with("https://")) {
             for field in ["tls", "useProxy", "sigv4"] {
@@ -46,8 +71,15 @@ pub(super) fn apply(
             }
         }
     }
-    for name in &options.fields.record {
-        find(&mut upstreams, name)?["record"] = json!(true);
+    for recorded in &options.fields.record {
+        if let Recorded::Name(name) = recorded {
+            find(&mut upstreams, name)?["record"] = json!(true);
+        }
+    }
+    for name in &options.fields.stream {
+        let upstream = find(&mut upstreams, name)?;
+        ensure!(upstream["record"] == true, "--stream {name} needs --record {name}");
+        upstream["stream"] = json!(true);
     }
     for name in &options.fields.upstream_proxy {
         find(&mut upstreams, name)?["useProxy"] = json!(true);
@@ -126,7 +158,7 @@ mod tests {
 
     fn applied(flags: &[&str], upstreams: &Value) -> Result<(Value, Effects)> {
         let options = Options::of(&[&["-f=x"], flags, &["app"]].concat())?;
-        let mut spec = json!({"upstreams": upstreams});
+        let mut spec = json!({"upstreams": upstreams, "agents": [{"app": {"deterministic": {}}}]});
         let variable = |name: &str| (name == "KEY").then(|| "s$HOME".to_owned());
         let effects = apply(&options, &mut spec, |name| name == "present", variable)?;
         Ok((spec["upstreams"].take(), effects))
@@ -165,10 +197,29 @@ mod tests {
     }
 
     #[test]
+    fn a_recorded_url_is_a_whole_upstream_whose_stand_in_stays_out_of_the_spec() {
+        let url = "https://llm.example/v1";
+        let record = format!("--record={url}/");
+        let mut expected = json!({
+            "name": "llm-example", "url": url, "matchUrl": url, "record": true, "stream": true, "timeout": "10m",
+            "useProxy": true,
+        });
+        assert_eq!(applied(&[&record], &Value::Null).unwrap().0, json!([expected]));
+
+        let (upstreams, effects) =
+            applied(&["--upstream=llm-example=http://mock", &record], &Value::Null).unwrap();
+        remove(&mut expected, "useProxy");
+        assert_eq!(upstreams, json!([expected]));
+        assert_eq!(effects.stand_ins["llm-example"], "http://mock");
+    }
+
+    #[test]
     fn mistakes_are_named() {
         for (flags, expected) in [
             (&["--record=other"][..], "there is no upstream other"),
             (&["--upstream-header=a=X-Key: $UNSET"], "variable UNSET is not set"),
+            (&["--stream=a"], "--stream a needs --record a"),
+            (&["--record=http://b", "--upstream=b=mock:80"], "the URL of upstream b must be http://"),
             (&["--upstream=a=http://a", "--run-upstream=a=mock"], "more than one"),
         ] {
             let error = applied(flags, &json!([{"name": "a"}])).unwrap_err();

@@ -1,6 +1,7 @@
 //! The part of an engine's spec that an export carries, so that `decree dev` and `decree replay` need no manifest.
 
 use decree_crds::DecisionEngine;
+use decree_crds::engine::upstreams::Upstream;
 use serde_json::{Value, json};
 
 /// The fields that a run takes from an export as they are. Others could make a file choose the sidecar's environment or
@@ -9,9 +10,10 @@ pub(crate) const TRUSTED_FIELDS: [&str; 5] =
     ["version", "agents", "upstreams", "subscriptions", "restrictLocalApi"];
 
 /// The discard port, so that a local run reaches no real upstream.
-const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
+pub(crate) const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
 
-/// Reduces the engine's spec to what a local run needs. The result has no backend, and names no Secret, host or Service.
+/// Reduces the engine's spec to what a local run needs. The result has no backend, and names no Secret or Service.
+/// Its only hosts are those that the application itself names, in `matchUrl` and `allowDirect`.
 ///
 /// A new field must be exported here, or listed as omitted in the tests below.
 pub(crate) fn spec(engine: &DecisionEngine) -> Value {
@@ -39,9 +41,13 @@ pub(crate) fn spec(engine: &DecisionEngine) -> Value {
         portable["version"] = json!(version);
     }
     if !spec.upstreams.is_empty() {
-        portable["upstreams"] = (spec.upstreams.iter())
-            .map(|upstream| json!({"name": upstream.name, "url": UNREACHABLE_URL, "record": upstream.record}))
-            .collect();
+        let reduce = |upstream: &Upstream| {
+            let mut reduced = json!({"url": UNREACHABLE_URL, "record": upstream.record});
+            merge(&mut reduced, json!(additions.upstream(&upstream.name)));
+            reduced["name"] = json!(upstream.name);
+            reduced
+        };
+        portable["upstreams"] = spec.upstreams.iter().map(reduce).collect();
     }
     // Without them, a local run would remove the subscriptions from the log, and their unsent events too.
     if !spec.subscriptions.is_empty() {

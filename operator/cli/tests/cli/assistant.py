@@ -1,4 +1,6 @@
-"""Asks the upstream `llm` for POST /ask. Usage: assistant.py PROMPT
+"""Asks the upstream `llm` for POST /ask. Usage: assistant.py PROMPT [URL]
+
+With a URL, it asks that instead, as an application that knows nothing of Decree does.
 
 POST /stream aborts its response if the question is the prompt. POST /age and /stamp use the real clock, and the latter
 shows it only in GET /state.
@@ -10,15 +12,18 @@ import sys
 import time
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlsplit
 
 PROMPT = sys.argv[1]
+URL = sys.argv[2] if len(sys.argv) > 2 else None
 STARTED = time.time()
 state: list[object] = []
 
 
 def ask(question: str) -> tuple[int, str]:
-    connection = HTTPConnection(os.environ["DECREE_API"])
-    connection.request("POST", "/v1/upstreams/llm/", f"{PROMPT} {question}")
+    url = urlsplit(URL or f"http://{os.environ['DECREE_API']}/v1/upstreams/llm/")
+    connection = HTTPConnection(url.netloc)
+    connection.request("POST", url.path, f"{PROMPT} {question}")
     response = connection.getresponse()
     return response.status, response.read().decode()
 

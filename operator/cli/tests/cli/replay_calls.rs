@@ -1,5 +1,7 @@
 //! `decree replay` with a changed prompt: live calls and aborted responses.
 
+mod routed;
+
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
 
