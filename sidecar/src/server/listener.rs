@@ -30,6 +30,7 @@ mod validation;
 
 use activity::Activity;
 pub use activity::Timeouts;
+pub(crate) use activity::WritePause;
 pub use connection::Client;
 use connection::Connection;
 pub use validation::{HEAD_BYTES, HEADERS};

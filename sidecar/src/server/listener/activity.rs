@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,6 +32,10 @@ impl Timeouts {
     };
 }
 
+/// A response extension that replaces [`Timeouts::pause`] while that response is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WritePause(pub(crate) Duration);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Nothing has been received since the last response.
@@ -48,6 +52,10 @@ struct State {
     since: Instant,
     /// When writes to the client started to block.
     stalled: Option<Instant>,
+    /// Waits for the end of that stall.
+    flush_waker: Option<Waker>,
+    /// From the last response.
+    write_pause: Option<WritePause>,
     /// The number of requests that the connection has received.
     requests: u64,
     /// The requests in flight on an HTTP/2 connection, each with the time since which its response has been waiting
@@ -82,6 +90,20 @@ impl BusyGuard {
             self.activity.0.lock().streams.insert(stream, waits.then(Instant::now));
         }
     }
+
+    pub(super) fn set_write_pause(&self, pause: Option<WritePause>) {
+        self.activity.0.lock().write_pause = pause;
+    }
+
+    /// Ready unless writes to the client are blocked.
+    pub(super) fn poll_flushed(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.activity.0.lock();
+        if state.stalled.is_none() {
+            return Poll::Ready(());
+        }
+        state.flush_waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
 }
 
 impl Observer for Arc<Activity> {
@@ -110,7 +132,16 @@ impl Activity {
     pub(super) fn new(now: Instant) -> Self {
         let phase = Phase::Idle;
         let streams = BTreeMap::new();
-        Self(Mutex::new(State { phase, since: now, stalled: None, requests: 0, streams, is_http2: false }))
+        Self(Mutex::new(State {
+            phase,
+            since: now,
+            stalled: None,
+            flush_waker: None,
+            write_pause: None,
+            requests: 0,
+            streams,
+            is_http2: false,
+        }))
     }
 
     /// Records that the client speaks HTTP/2. It also sends frames between requests, and those start no timeout.
@@ -143,6 +174,9 @@ impl Activity {
         let mut state = self.0.lock();
         if progressed {
             state.stalled = None;
+            if let Some(waker) = state.flush_waker.take() {
+                waker.wake();
+            }
         } else {
             state.stalled.get_or_insert_with(Instant::now);
         }
@@ -159,13 +193,8 @@ impl Activity {
     pub(super) fn timed_out(&self, now: Instant, timeouts: Timeouts) -> Option<&'static str> {
         let state = self.0.lock();
         let exceeds = |since: Instant, limit| now.saturating_duration_since(since) > limit;
-        if state
-            .streams
-            .values()
-            .chain([&state.stalled])
-            .flatten()
-            .any(|since| exceeds(*since, timeouts.pause))
-        {
+        let pause = state.write_pause.map_or(timeouts.pause, |WritePause(pause)| pause);
+        if state.streams.values().chain([&state.stalled]).flatten().any(|since| exceeds(*since, pause)) {
             return Some("the client stopped reading the response");
         }
         match state.phase {

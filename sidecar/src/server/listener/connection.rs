@@ -119,6 +119,7 @@ impl Connection {
         if is_http2 && response.headers_mut().remove(header::CONNECTION).is_some() {
             self.closing.cancel();
         }
+        busy.set_write_pause(response.extensions().get().copied());
         Ok(response.map(|body| ResponseBody::new(body, busy)))
     }
 }

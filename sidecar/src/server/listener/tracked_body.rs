@@ -108,12 +108,14 @@ impl HttpBody for RequestBody {
 pub(super) struct ResponseBody {
     body: Body,
     busy: BusyGuard,
+    /// The body's error, until the bytes before it are written. hyper discards its buffer when a body fails.
+    error: Option<axum::Error>,
 }
 
 impl ResponseBody {
     pub(super) fn new(body: Body, busy: BusyGuard) -> Self {
         busy.waits_for_client(true);
-        Self { body, busy }
+        Self { body, busy, error: None }
     }
 }
 
@@ -125,13 +127,20 @@ impl HttpBody for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
-        self.busy.waits_for_client(frame.is_ready());
-        frame
+        if self.error.is_none() {
+            let frame = Pin::new(&mut self.body).poll_frame(cx);
+            self.busy.waits_for_client(frame.is_ready());
+            match frame {
+                Poll::Ready(Some(Err(error))) => self.error = Some(error),
+                frame => return frame,
+            }
+        }
+        ready!(self.busy.poll_flushed(cx));
+        Poll::Ready(self.error.take().map(Err))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.error.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
