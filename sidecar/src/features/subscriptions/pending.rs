@@ -152,6 +152,11 @@ impl Pending {
         self.queues.values().filter_map(|queue| Some(queue.events.back()?.at.cause)).max().max(self.awaited)
     }
 
+    /// Whether an event of the command at `position`, or of an earlier one, is not in the log yet.
+    pub(super) fn has_events_until(&self, position: Position) -> bool {
+        self.queues.values().filter_map(|queue| queue.events.front()).any(|event| event.at.cause <= position)
+    }
+
     /// Whether the ballot on the commands from `voted` on may wait for more events.
     pub(super) fn may_linger(&self, voted: Position) -> bool {
         self.awaited < Some(voted) && self.bytes < MAX_LINGERING_BYTES

@@ -7,6 +7,9 @@
 //! majority has the same digest at position 100, the events up to there may be appended. An idle class casts no
 //! ballots.
 //!
+//! A majority and one spare agent vote at once. In a larger class, the others stand by: they vote only if an event is not
+//! appended soon, and to show that they are present.
+//!
 //! Another agent is absent after five rounds without its ballot. If two agents still send at once, they can repeat an
 //! event, but not omit one.
 
@@ -40,6 +43,8 @@ pub(super) struct Quorum {
     differed_before: Position,
     /// Another agent has asked for a ballot.
     pub(super) is_asked: bool,
+    /// An agent has appeared since this one's last ballot. It must find all others before it counts a majority.
+    has_newcomer: bool,
     /// The session can read the log. Ballots that it cannot read back would never end.
     pub(super) is_reading: bool,
 }
@@ -67,6 +72,7 @@ impl Quorum {
             return;
         }
         self.elect(&agent, ballot);
+        self.has_newcomer = !is_own && (self.has_newcomer || !self.peers.contains_key(&agent));
         if !is_own {
             let peer = self.peers.entry(agent).or_default();
             peer.round = self.round;
@@ -171,6 +177,17 @@ impl Quorum {
 
     pub(super) fn has_joined(&self) -> bool {
         self.round >= JOIN_ROUNDS
+    }
+
+    /// Whether a majority and one more agent come before this one by name, and can vote.
+    pub(super) fn stands_by(&self) -> bool {
+        let earlier = self.peers.iter().filter(|(name, peer)| **name < self.agent && peer.is_voter).count();
+        let majority = self.size() as usize / 2 + 1;
+        earlier > majority
+            && self.has_joined()
+            && self.has_sender()
+            && !self.is_sender()
+            && !self.has_newcomer
     }
 
     pub(super) fn has_replaying_peer(&self) -> bool {

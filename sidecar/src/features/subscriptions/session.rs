@@ -35,6 +35,10 @@ const BALLOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The same once that work has stood still for a number of rounds, so that an outage does not fill the log.
 const STALLED_INTERVAL: Duration = Duration::from_secs(10);
 const STALLED_ROUNDS: u64 = 30;
+/// How long an agent that stands by leaves an event to the others' ballots, beyond their spacing.
+const STANDBY_DELAY: Duration = Duration::from_millis(250);
+/// For how long after its last ballot it may stand by. It misses at most two rounds, and so never looks absent.
+const STANDBY_TIME: Duration = Duration::from_millis(1500);
 
 pub(crate) struct Session<'a> {
     pub(crate) subscriptions: &'a Subscriptions,
@@ -56,6 +60,10 @@ fn by_receiver(state: &State) -> Vec<Vec<String>> {
         groups.entry(active.class.as_ref().ok_or(name)).or_default().push(name.clone());
     }
     groups.into_values().collect()
+}
+
+fn ballot_spacing(state: &State) -> Duration {
+    BALLOT_INTERVAL.min(BALLOT_SPACING * state.quorum.size())
 }
 
 impl Session<'_> {
@@ -138,6 +146,9 @@ impl Session<'_> {
             let can_vote = self.host.facts().can_vote || self.subscriptions.state().pending.is_full();
             let is_urgent = move |state: &State| can_vote && state.pending.last_urgent() >= Some(voted);
             let _ = timeout(POLL_INTERVAL, self.subscriptions.wait(BALLOT_SPACING, is_urgent)).await;
+            if cast.elapsed() < STANDBY_TIME && self.stand_by(voted).await {
+                continue;
+            }
             let work = self.work();
             let mut note = None;
             let mut events = 0;
@@ -170,10 +181,24 @@ impl Session<'_> {
         }
     }
 
+    /// Returns whether the class has done without this agent's ballot on the commands from `voted` on.
+    async fn stand_by(&self, voted: Position) -> bool {
+        let (last, spacing) = {
+            let state = self.subscriptions.state();
+            if !state.quorum.stands_by() || !state.pending.may_linger(voted) {
+                return false;
+            }
+            (state.pending.last_urgent(), ballot_spacing(&state))
+        };
+        let Some(last) = last.filter(|last| *last >= voted) else { return true };
+        let appended = self.subscriptions.wait(BALLOT_SPACING, |state| !state.pending.has_events_until(last));
+        timeout(spacing + STANDBY_DELAY, appended).await.is_ok()
+    }
+
     /// A ballot and the record that it confirms each cost a round of replication, so a busy class lets more events share
     /// them. The last ballot covered the commands before `voted`, with this many new `events`.
     async fn pause_after_ballot(&self, voted: Position, events: u32) {
-        let spacing = BALLOT_INTERVAL.min(BALLOT_SPACING * self.subscriptions.state().quorum.size());
+        let spacing = ballot_spacing(&self.subscriptions.state());
         let end = Instant::now() + MAX_LINGER.min(LINGER_PER_EVENT * events);
         sleep(spacing).await;
         while Instant::now() < end && self.subscriptions.state().pending.may_linger(voted) {

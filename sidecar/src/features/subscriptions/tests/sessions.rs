@@ -56,6 +56,32 @@ async fn a_busy_class_appends_few_entries_beside_its_commands() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_large_class_confirms_events_at_once_without_every_ballot_and_also_without_its_first_agents() {
+    let mut engine = Engine::with_endpoint(&[1; 16]).await;
+    let start = engine.head().await;
+    let mut causes = Vec::new();
+    for _ in 0..40 {
+        causes.push(engine.propose().await);
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(engine.posted(), causes);
+        sleep(Duration::from_millis(400)).await;
+    }
+    let entries = (engine.head().await.0 - start.0) / 40;
+    assert!(entries <= 16, "{entries} entries for each event");
+    assert!(engine.agents.iter().all(|agent| agent.subscriptions.state().quorum.size() == 16));
+
+    // Four of the ten that vote at once are lost.
+    let mut losses = 0..4;
+    engine.agents.retain(|agent| {
+        let state = agent.subscriptions.state();
+        state.quorum.is_sender() || state.quorum.stands_by() || losses.next().is_none()
+    });
+    causes.push(engine.propose().await);
+    wait(1).await;
+    assert_eq!(engine.posted(), causes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_ballot_lingers_only_after_many_events_and_not_for_a_flush_or_large_events() {
     for (earlier, padding, flushes, lingers) in
         [(50, 0, false, true), (1, 0, false, false), (50, 0, true, false), (50, 50_000, false, false)]
