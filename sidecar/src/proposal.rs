@@ -27,6 +27,7 @@ mod deadline;
 mod enrich;
 mod error;
 mod linger;
+mod own_commands;
 mod pending;
 mod queue;
 mod rate_limit;
@@ -42,6 +43,7 @@ pub use deadline::{DEFAULT_WAIT, MAX_WAIT};
 pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
 use linger::Linger;
+pub(crate) use own_commands::OwnCommands;
 use pending::PendingCommands;
 use queue::Queue;
 pub(crate) use rate_limit::RateLimit;
@@ -150,6 +152,7 @@ pub struct Proposer {
     live_responses: LiveResponses,
     gate: WriteGate,
     renewals: Renewals,
+    own_commands: OwnCommands,
     queue: Queue,
     /// `None` without `spec.overload`.
     overload: watch::Receiver<Option<Overload>>,
@@ -197,6 +200,7 @@ impl Proposer {
             live_responses: LiveResponses::default(),
             gate: WriteGate::default(),
             renewals: Renewals::default(),
+            own_commands: OwnCommands::default(),
         }
     }
 
@@ -223,6 +227,11 @@ impl Proposer {
     /// Lets recorded calls extend the default wait.
     pub(crate) fn with_renewals(self, renewals: Renewals) -> Self {
         Self { renewals, ..self }
+    }
+
+    /// Lets this pod be the first to claim the recorded calls of its commands.
+    pub(crate) fn with_own_commands(self, own_commands: OwnCommands) -> Self {
+        Self { own_commands, ..self }
     }
 
     /// Sets the queue's settings, the maximum number of commands in a delivery, and where it learns their speed.

@@ -93,6 +93,9 @@ const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time that tasks get to finish before they are abandoned.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Part of the grace period that streams leave for a final snapshot and the events of subscriptions.
+const LEAVE_RESERVE: Duration = Duration::from_secs(10);
+
 /// Idle time before TCP keep-alive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
@@ -264,6 +267,9 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
         let quiet = idle && agent.features().handover.relayed_writes.is_empty();
         let inputs = StepInputs { quiet, ended: engine_stopped, votes, alone: agent.application_exited() };
         let must_leave = agent.features().handover.is_used() || agent.features().has_subscriptions();
+        if finishes_streams(agent, must_leave) {
+            continue;
+        }
         if !has_left && agent.phase() <= Phase::Draining && must_leave {
             has_left = agent.shutdown().current().ends_drain(inputs, Instant::now());
             if has_left {
@@ -282,6 +288,18 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
             Phase::Stopped => return Ok(()),
         }
     }
+}
+
+/// Once a drain has begun, leaves new recorded calls to other agents. Returns whether the drain must go on, because this
+/// agent still appends a stream, which no other can take over. `must_leave` reserves time for [`features::leave`].
+fn finishes_streams(agent: &Agent, must_leave: bool) -> bool {
+    let shutdown = agent.shutdown().current();
+    let Some((calls, deadline)) = agent.features().calls.get().zip(shutdown.flush_deadline()) else {
+        return false;
+    };
+    calls.stop_claiming();
+    let reserve = if must_leave { LEAVE_RESERVE } else { Duration::ZERO };
+    shutdown.phase == Phase::Draining && calls.has_streams() && Instant::now() + reserve < deadline
 }
 
 async fn listen(address: SocketAddr) -> Result<impl Listener<Addr = SocketAddr>, Error> {

@@ -46,7 +46,7 @@ pub use crate::replica::crash::{Crash, CrashPoint};
 pub use application::Application;
 pub use bucket::{Bucket, StoredSnapshot};
 pub use subscriptions::{AppendedEvents, Endpoint, SelectedEvent};
-pub use upstream::{CallError, RecordedUpstreams};
+pub use upstream::{CallError, RecordedUpstreams, StreamBody};
 
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
 pub fn begin(seed: u64) {

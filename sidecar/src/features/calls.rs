@@ -12,6 +12,9 @@
 //! rebuild repeats those attempts from the log, without the backoff. Quotas and a nearly full disk do not block a
 //! call's response.
 //!
+//! A stream takes the same path in pieces. The agent that makes the call reads it from a [`source`], and appends it through
+//! the [`outbox`]. Every agent, including that one, passes it on from the log through a [`feed`].
+//!
 //! From generator 6, a command's calls stay open after its final response, until its handler ends.
 
 use std::collections::BTreeMap;
@@ -31,9 +34,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::log::Log;
-use crate::proposal::Renewals;
+use crate::proposal::{OwnCommands, Renewals};
 use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
+use crate::protocol::calls::stream::StreamEnd;
 use crate::protocol::calls::{Recording, marked_position};
 use crate::protocol::note::CallId;
 
@@ -42,17 +46,24 @@ mod backtest;
 mod command;
 mod delivery;
 mod election;
+mod feed;
 mod late;
 mod lookahead;
+mod outbox;
+mod precedence;
+mod source;
 #[cfg(test)]
 mod tests;
 mod watch;
 
 pub(crate) use backtest::CallBudget;
+use command::PendingCall;
 pub(crate) use command::{CommandCalls, Error};
-use election::Candidate;
+use election::{Candidate, Elections};
+pub(crate) use feed::{StreamFeed, Units};
 use late::LateCalls;
 use lookahead::{Lookahead, PinnedRecords};
+pub(crate) use source::{Chunks, UpstreamResponse, UpstreamStream};
 
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -62,7 +73,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(600);
 /// One agent's part in the recorded calls of its class.
 #[derive(Debug)]
 pub(crate) struct Calls {
-    agent: String,
+    elections: Elections,
     lookahead: Lookahead,
     in_delivery: Mutex<BTreeMap<Position, Arc<CommandCalls>>>,
     /// Keeps clients waiting for the commands whose calls make progress.
@@ -91,7 +102,7 @@ impl Drop for RecordedDelivery {
 impl Calls {
     pub(crate) fn new(log: Arc<dyn Log>, agent: String, class: String) -> Arc<Self> {
         Arc::new(Self {
-            agent,
+            elections: Elections::new(agent),
             lookahead: Lookahead::new(log, class),
             in_delivery: Mutex::default(),
             renewals: Renewals::default(),
@@ -99,6 +110,21 @@ impl Calls {
             needs_level: AtomicBool::default(),
             backtest: OnceLock::new(),
         })
+    }
+
+    /// Where the pod notes the commands that it appends.
+    pub(crate) fn own_commands(&self) -> OwnCommands {
+        self.elections.precedence.own_commands.clone()
+    }
+
+    /// Leaves further calls to the other agents, because this one is shutting down.
+    pub(crate) fn stop_claiming(&self) {
+        self.elections.precedence.stop();
+    }
+
+    /// Whether a stream could break if this agent stopped now.
+    pub(crate) fn has_streams(&self) -> bool {
+        self.elections.outbox.has_streams()
     }
 
     /// Lets the application depart from the history: it may abort any response, and make the calls that `live` allows.
@@ -187,15 +213,16 @@ message: format!(
         if self.backtest().is_some() {
             return abort::survives(has_survived).await;
         }
-        abort::confirm(&self.lookahead, &self.agent, position, status, has_survived).await
+        abort::confirm(&self.lookahead, &self.elections.agent, position, status, has_survived).await
     }
 
     /// Returns the recorded response to a call. If this agent is elected, `call_upstream` gets the idempotency key and
-    /// makes the call.
-    pub(crate) async fn call<F: Future<Output = RecordedResponse>>(
+    /// makes the call. If the response is a stream, `feed` receives it meanwhile.
+    pub(crate) async fn call<F: Future<Output: Into<UpstreamResponse>>>(
         &self,
         command: &CommandCalls,
         request: RequestHash,
+        feed: Option<StreamFeed>,
         call_upstream: impl FnOnce(String) -> F,
     ) -> Result<RecordedResponse, Error> {
         let may_call_live = self.backtest().is_some_and(|budget| budget.covers(&request.upstream));
@@ -203,17 +230,29 @@ message: format!(
         let mut call_upstream = Some(call_upstream);
         let encoded = match &command.stored {
             Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
-            None => self.resolve(command, &pending.id, &mut call_upstream).await,
+            None => Box::pin(self.resolve(command, &pending, feed.as_ref(), &mut call_upstream)).await,
         };
+        let mut result =
+            encoded.and_then(|encoded| RecordedResponse::decode(&encoded).ok_or(Error::TooLarge));
+        // This application waits for an end that the original did not wait for.
+        if feed.is_none() && result.as_ref().is_ok_and(|response| response.end() == StreamEnd::Abandoned) {
+            result = Err(Error::NotRecorded);
+        }
         if may_call_live
-            && encoded == Err(Error::NotRecorded)
+            && result == Err(Error::NotRecorded)
             && let Some(call_upstream) = call_upstream
         {
             command.set_has_live_calls();
-            let response = Box::pin(call_upstream(self.idempotency_key(command, &pending.id))).await;
-            return pending.finish(Ok(response));
+            let key = self.idempotency_key(command, &pending.id);
+            let response: UpstreamResponse = Box::pin(call_upstream(key)).await.into();
+            result = Ok(response.collect().await);
         }
-        pending.finish(encoded.and_then(|encoded| RecordedResponse::decode(&encoded).ok_or(Error::TooLarge)))
+        // The attempt must know of a failure before the application can respond to it.
+        let response = pending.finish(result)?;
+        if let Some(feed) = feed {
+            feed.finish(&response);
+        }
+        Ok(response)
     }
 
     fn idempotency_key(&self, command: &CommandCalls, id: &CallId) -> String {
@@ -221,14 +260,16 @@ message: format!(
     }
 
     /// Takes `call_upstream` if this agent is elected.
-    async fn resolve<F: Future<Output = RecordedResponse>>(
+    async fn resolve<F: Future<Output: Into<UpstreamResponse>>>(
         &self,
         command: &CommandCalls,
-        id: &CallId,
+        pending: &PendingCall<'_>,
+        feed: Option<&StreamFeed>,
         call_upstream: &mut Option<impl FnOnce(String) -> F>,
     ) -> Result<Bytes, Error> {
-        let mut logged = pin!(self.logged_response(command, id));
-        let candidate = Candidate::new(&self.lookahead, &self.agent, command, id);
+        let id = &pending.id;
+        let candidate = Candidate::new(&self.lookahead, &self.elections, command, id);
+        let mut logged = pin!(self.follow_call(command, pending, feed));
         tokio::select! {
             biased;
             result = &mut logged => return result,
@@ -236,16 +277,48 @@ message: format!(
         }
         let Some(call_upstream) = call_upstream.take() else { return logged.await };
         let key = self.idempotency_key(command, id);
-        let mut calling = pin!(candidate.record(call_upstream(key)));
+        let mut calling = Box::pin(candidate.record(call_upstream(key), command.streams(&pending.upstream)));
         let result = tokio::select! {
             biased;
             result = &mut logged => result,
-            () = &mut calling => return logged.await,
+            () = &mut calling => tokio::select! {
+                biased;
+                result = &mut logged => return result,
+                never = candidate.follow_rival() => match never {},
+            },
         };
         if result == Err(Error::Ended) {
-            let _ = timeout(ORPHAN_TIMEOUT, calling).await;
+            tokio::select! {
+                biased;
+                () = calling => {}
+                _ = timeout(ORPHAN_TIMEOUT, self.logged_response(command, id)) => {}
+            }
         }
         result
+    }
+
+    /// Follows a call in the log for as long as this replica needs it.
+    async fn follow_call(
+        &self,
+        command: &CommandCalls,
+        pending: &PendingCall<'_>,
+        feed: Option<&StreamFeed>,
+    ) -> Result<Bytes, Error> {
+        let id = &pending.id;
+        let ended = async {
+            command.ended.cancelled().await;
+            // If an application reads on after its handler, the log decides where the stream ends for all replicas.
+            if let Some(feed) = feed {
+                let _ = timeout(ORPHAN_TIMEOUT, feed.unread()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = ended => Err(Error::Ended),
+            result = self.logged_response(command, id) => result,
+            never = self.follow_stream(command.position, pending, feed) => match never {},
+            never = self.follow_claim(command.position, id), if !command.awaits_upstream(id) => match never {},
+        }
     }
 
     async fn logged_response(&self, command: &CommandCalls, id: &CallId) -> Result<Bytes, Error> {
@@ -254,11 +327,26 @@ message: format!(
             Lookup::Finished => Some(Err(Error::NotRecorded)),
             Lookup::Open => None,
         };
-        tokio::select! {
-            biased;
-            () = command.ended.cancelled() => Err(Error::Ended),
-            found = self.lookahead.read_until(command.position, find) => found.unwrap_or(Err(Error::Trimmed)),
-            never = self.follow_claim(command.position, id), if !command.awaits_upstream(id) => match never {},
+        self.lookahead.read_until(command.position, find).await.unwrap_or(Err(Error::Trimmed))
+    }
+
+    /// Passes each committed piece of a stream to `feed`. Something else must be reading the log.
+    async fn follow_stream(
+        &self,
+        command: Position,
+        pending: &PendingCall<'_>,
+        feed: Option<&StreamFeed>,
+    ) -> Infallible {
+        let Some(feed) = feed else { return std::future::pending().await };
+        let pinned = self.lookahead.pin(command);
+        pinned.wait_for(|records| records.stream(&pending.id).map(|_| ())).await;
+        pending.set_streaming();
+        loop {
+            let pass_on = |records: &CommandRecords| {
+                let stream = records.stream(&pending.id)?;
+                feed.update(&stream.head, &stream.body).then_some(())
+            };
+            pinned.wait_for(pass_on).await;
         }
     }
 

@@ -161,9 +161,12 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
 }
 
 pub(super) fn call(CallId { hash, occurrence }: CallId, encoded: Option<&[u8]>) -> Call {
-    let response = encoded
-        .and_then(RecordedResponse::decode)
-        .map(|recorded| Response::new(recorded.status, &recorded.headers, &recorded.body));
+    let response = encoded.and_then(RecordedResponse::decode).map(|mut recorded| {
+        if recorded.end().is_failure() {
+            recorded.headers.push((header::ABORTED.into(), Bytes::from_static(b"true")));
+        }
+        Response::new(recorded.status, &recorded.headers, &recorded.body)
+    });
     Call { request_hash: hash, occurrence, response, ..Call::default() }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod ledger;
 pub(crate) mod message;
 pub(crate) mod records;
 pub(crate) mod span;
+pub(crate) mod stream;
 pub(crate) mod transcript;
 
 use records::Responses;
@@ -24,6 +25,12 @@ pub(crate) struct Recording<'a> {
     pub(crate) streamed: &'a [String],
     /// Whether calls follow redirects and ignore multipart boundaries.
     pub(crate) normalizes: bool,
+    /// Whether the renewals of several calls share an entry.
+    pub(crate) batches_notes: bool,
+    /// A pod of this class took the command's request, and is the first to claim its calls.
+    pub(crate) is_proposed_by_class: bool,
+    /// The command is delivered with a generator.
+    pub(crate) has_hook: bool,
     /// The class has `concurrency`, so a call must name its command.
     pub(crate) requires_mark: bool,
     /// The command may overlap earlier ones.

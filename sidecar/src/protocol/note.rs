@@ -3,10 +3,11 @@
 //! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
 //! it, so notes need no change of the log's protocol level and do not prevent a rollback.
 //!
-//! Notes have nine versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
-//! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, and 9 `handlerCall`, `handlersEnded`,
-//! `snapshotWanted`, `limiterLost` and a comparison's `check`. A sidecar ignores a note that it does not know.
-//! For example, an aborted response stays poison for one that predates `aborted`.
+//! Notes have ten versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
+//! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
+//! `snapshotWanted`, `limiterLost` and a comparison's `check`, and 10 `callBatch`. A sidecar ignores a note that it does
+//! not know. For example, an aborted response stays poison for one that predates `aborted`. No sidecar may ignore a
+//! `callBatch`, so that is appended only for commands from protocol level 22.
 
 use std::collections::BTreeSet;
 
@@ -54,6 +55,8 @@ pub(crate) enum Content {
     KeyedCall(CallNote),
     /// A call of a command that lasts until its handler ends. Only [`Self::HandlersEnded`] closes its calls.
     HandlerCall(CallNote),
+    /// Renewals and stream pieces for several calls, each of which was claimed with one of the notes above.
+    CallBatch(Vec<CallUpdate>),
     HandlersEnded(EndedHandlers),
     Handover(HandoverNote),
     Ballot(Ballot),
@@ -236,6 +239,45 @@ pub(crate) struct CallNote {
     pub(crate) part: Option<ResponsePart>,
 }
 
+/// Renews the claim to a recorded call. With a piece, it also continues the call's streamed response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CallUpdate {
+    /// The position of the command that makes the call.
+    pub(crate) position: Position,
+    #[serde(flatten)]
+    pub(crate) id: CallId,
+    pub(crate) caller: String,
+    /// The call was claimed with [`Content::HandlerCall`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) handler: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) piece: Option<StreamPiece>,
+}
+
+/// Some of a streamed response. It may overlap the piece before it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StreamPiece {
+    /// The encoded status and headers in Base64, if this is the first piece.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) head: Option<String>,
+    /// Where `data` begins in the body.
+    pub(crate) offset: usize,
+    /// In Base64.
+    pub(crate) data: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last: Option<LastPiece>,
+}
+
+/// How a stream has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastPiece {
+    /// Otherwise it is broken.
+    pub(crate) complete: bool,
+    /// The response's size after compression, which counts toward its command's limit. The caller measures it, because
+    /// another version of the compressor could get another size.
+    pub(crate) stored: usize,
+}
+
 /// The commands whose handlers have ended, and can make no more calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EndedHandlers {
@@ -407,7 +449,23 @@ mod tests {
         let keyed_json = call_json.replacen("call", "keyedCall", 1);
         let handler_json = call_json.replacen("call", "handlerCall", 1);
         let ended = EndedHandlers { before: Position(9), except: [Position(4)].into() };
+        let renewal = CallUpdate {
+            position: Position(4),
+            id: call.id.clone(),
+            caller: "c".into(),
+            handler: false,
+            piece: None,
+        };
+        let last = Some(LastPiece { complete: true, stored: 9 });
+        let piece = Some(StreamPiece { head: Some("AQ==".into()), offset: 0, data: "AA==".into(), last });
+        let batch = vec![renewal.clone(), CallUpdate { handler: true, piece, ..renewal }];
+        let batch_json = concat!(
+            r#""callBatch":[{"position":4,"hash":"ab","occurrence":1,"caller":"c"},"#,
+            r#"{"position":4,"hash":"ab","occurrence":1,"caller":"c","handler":true,"#,
+            r#""piece":{"head":"AQ==","offset":0,"data":"AA==","last":{"complete":true,"stored":9}}}]"#
+        );
         for (content, json) in [
+            (Content::CallBatch(batch), batch_json),
             (Content::HandlerCall(call.clone()), handler_json.as_str()),
             (Content::HandlersEnded(ended), r#""handlersEnded":{"before":9,"except":[4]}"#),
             (Content::Call(call.clone()), call_json),

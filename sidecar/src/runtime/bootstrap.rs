@@ -230,6 +230,7 @@ fn open_with(
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
         .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
+        .with_own_commands(features.calls.get().map(|calls| calls.own_commands()).unwrap_or_default())
         .with_queue(features.overload.subscribe(), replica.max_batch(), speed)
         .with_gate(features.write_gate.clone()),
         name,

@@ -98,6 +98,11 @@ impl Snapshots {
             | Content::KeyedCall(CallNote { part: Some(part), .. }) => {
                 self.count_bytes(part.data.len());
             }
+            Content::CallBatch(batch) => {
+                for piece in batch.iter().filter_map(|update| update.piece.as_ref()) {
+                    self.count_bytes(piece.data.len());
+                }
+            }
             _ => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Recorded calls among sidecar processes on loopback. The cluster tests cover Kafka and Pulsar.
 
 mod fixture;
+mod streams;
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -37,7 +38,7 @@ fn responses_and_failures_are_recorded_once_and_survive_a_snapshot() {
     let calls = class.calls();
     assert!(calls.iter().all(|headers| headers["authorization"] == KEY), "{calls:?}");
 
-    assert_rebuilds(&mut class);
+    class.assert_rebuilds();
     assert_eq!(class.calls().len(), calls.len());
 }
 
@@ -98,21 +99,6 @@ fn the_calls_after_a_skipped_command_are_replayed() {
     assert_eq!(class.calls().len(), 3);
 }
 
-/// Checks that a replay and a restore reach the same answers without a call. With one attempt for each command, a
-/// rejection that counted or a delivery in doubt would halt them.
-fn assert_rebuilds(class: &mut Class) {
-    let answers = class.until_equal();
-    let calls = class.calls().len();
-    class.restart_app(1);
-    assert_eq!(class.until_equal(), answers);
-    class.snapshot();
-    class.replace(2);
-    assert_eq!(class.until_equal(), answers);
-    assert!(class.members.all[2].status()["snapshots"]["restored"].is_number());
-    assert_eq!(class.calls().len(), calls);
-    assert!(class.members.all.iter().all(|member| member.trouble("NotDeterministic").is_none()));
-}
-
 #[test]
 fn a_class_resumes_after_its_upstream_has_failed_or_timed_out_more_often_than_max_attempts() {
     let mut class = Class::with_max_attempts(3, 1);
@@ -127,7 +113,7 @@ fn a_class_resumes_after_its_upstream_has_failed_or_timed_out_more_often_than_ma
         until("the command is applied", || class.until_equal().len() == round + 1);
         assert_eq!(class.members.all[0].trouble("UpstreamUnavailable"), None);
     }
-    assert_rebuilds(&mut class);
+    class.assert_rebuilds();
 }
 
 #[test]
@@ -145,7 +131,7 @@ fn a_response_that_every_replica_aborts_is_an_outcome_and_its_retry_is_final() {
     assert_eq!(retry.status, 410, "{retry:?}");
     class.ask(0, "/random");
     assert_eq!(class.until_equal().len(), 3);
-    assert_rebuilds(&mut class);
+    class.assert_rebuilds();
 }
 
 #[test]
@@ -184,7 +170,7 @@ fn redirects_are_followed_once_from_the_level_that_an_agent_asks_for() {
         assert_eq!(sent.collect::<Vec<_>>(), keys, "{path}");
     }
     assert!(class.answers(0)[0].starts_with("307 /random "));
-    assert_rebuilds(&mut class);
+    class.assert_rebuilds();
 }
 
 #[test]
@@ -231,5 +217,5 @@ fn uploads_from_before_and_after_their_boundary_is_ignored_are_replayed_and_rest
     class.upgrade(&class.mirror());
     let later = class.ask(0, "/upload/random").body;
     assert_eq!((class.until_equal(), class.calls().len()), (vec![earlier, later], 2));
-    assert_rebuilds(&mut class);
+    class.assert_rebuilds();
 }

@@ -163,6 +163,7 @@ fn enables_compaction(record: &Bytes) -> bool {
                 content: Content::Call(_)
                     | Content::KeyedCall(_)
                     | Content::HandlerCall(_)
+                    | Content::CallBatch(_)
                     | Content::HandlersEnded(_)
                     | Content::Handover(_)
                     | Content::Ballot(_),
@@ -207,6 +208,7 @@ mod tests {
         let call = CallNote { position: Position(1), id, caller: "c".into(), part: None };
         assert!(is_admitted(Content::Call(call.clone())) && is_admitted(Content::KeyedCall(call)));
         assert!(is_admitted(Content::Handover(HandoverNote::Saved { begin: Position(1) })));
+        assert!(is_admitted(Content::CallBatch(Vec::new())));
         assert!(is_admitted(Content::Ballot(Ballot::default())));
         assert!(!is_admitted(Content::Behind {}));
         for kind in [TYPE_SUBSCRIPTION, "order"] {

@@ -249,13 +249,22 @@ impl OpenCalls {
         // A note about a later position was meant for a log that has lost its end.
         let unfinished = progress.unfinished..entry.position;
         let has_key = matches!(content, Content::KeyedCall(_));
+        let mut calling = Vec::new();
         match content {
             Content::HandlerCall(call)
                 if call.position < entry.position && !progress.ended.includes(call.position) =>
             {
-                progress.calling.insert(call.position);
-                if entry.position >= self.limit {
-                    self.overflowed = Some(call.position.min(self.overflowed.unwrap_or(call.position)));
+                calling.push(call.position);
+            }
+            Content::CallBatch(batch) => {
+                let open = batch.iter().filter(|update| match update.handler {
+                    true => !progress.ended.includes(update.position),
+                    false => !progress.is_finished(update.position),
+                });
+                calling
+                    .extend(open.map(|update| update.position).filter(|command| *command < entry.position));
+                if calling.is_empty() {
+                    return;
                 }
             }
             Content::HandlersEnded(ended) if ended.before <= entry.position => {
@@ -268,10 +277,7 @@ impl OpenCalls {
                 if !has_key {
                     progress.finish_before(call.position);
                 }
-                progress.calling.insert(call.position);
-                if entry.position >= self.limit {
-                    self.overflowed = Some(call.position.min(self.overflowed.unwrap_or(call.position)));
-                }
+                calling.push(call.position);
             }
             Content::History(record) if record.first().is_some() && unfinished.contains(&record.last) => {
                 progress.finish_before(record.last.next());
@@ -283,6 +289,12 @@ impl OpenCalls {
                 }
             }
             _ => return,
+        }
+        for command in calling {
+            progress.calling.insert(command);
+            if entry.position >= self.limit {
+                self.overflowed = Some(command.min(self.overflowed.unwrap_or(command)));
+            }
         }
         let silence = if progress.calling.is_empty() { SILENCE_MS } else { SILENCE_AFTER_CALL_MS };
         progress.active_until = entry.log_time.min(now_ms()).saturating_add(silence);

@@ -290,10 +290,11 @@ impl Selection {
 
 /// Such a note can follow long after its command's status.
 fn is_about_handlers(body: &Body) -> bool {
-    matches!(
-        Note::of_any_class(body),
-        Some(Note { content: Content::HandlerCall(_) | Content::HandlersEnded(_), .. })
-    )
+    match Note::of_any_class(body).map(|note| note.content) {
+        Some(Content::HandlerCall(_) | Content::HandlersEnded(_)) => true,
+        Some(Content::CallBatch(batch)) => batch.iter().any(|update| update.handler),
+        _ => false,
+    }
 }
 
 /// What a note says about the commands up to `last`, if anything.
@@ -304,6 +305,10 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
         | Content::HandlerCall(CallNote { position, .. })
         | Content::StreamStop { position, .. }
         | Content::Aborted { position, .. } => *position <= last,
+        Content::CallBatch(batch) => {
+            batch.retain(|update| update.position <= last);
+            !batch.is_empty()
+        }
         Content::HandlersEnded(ended) => {
             ended.before = ended.before.min(last.next());
             ended.except.retain(|command| *command <= last);

@@ -108,13 +108,15 @@ impl Engine {
         let mut selection = Box::pin(Export::plan(source, request)).await?.selection;
         let mut responses = 0;
         while let Some(stored) = selection.next().await? {
-            if let Some(Note {
-                content: Content::Call(call) | Content::KeyedCall(call) | Content::HandlerCall(call),
-                ..
-            }) = Note::of_any_class(&stored.entry.body)
-            {
-                responses += usize::from(call.part.is_some());
-            }
+            responses += match Note::of_any_class(&stored.entry.body).map(|note| note.content) {
+                Some(Content::Call(call) | Content::KeyedCall(call) | Content::HandlerCall(call)) => {
+                    usize::from(call.part.is_some())
+                }
+                Some(Content::CallBatch(batch)) => {
+                    batch.iter().filter(|update| update.piece.is_some()).count()
+                }
+                _ => 0,
+            };
         }
         let trailer = selection.trailer();
         Ok(Exported { commands: trailer.commands, responses, unfinished: trailer.unfinished })
@@ -141,6 +143,27 @@ async fn an_export_waits_for_open_calls_later_attempts_and_queued_commands_of_ev
         assert_eq!(all, Ok(Exported { commands: 2, responses: 3, unfinished: None }), "{slow}");
         assert_eq!(part, Ok(Exported { commands: 1, responses: 2, unfinished: None }), "{slow}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_waits_for_a_stream_and_takes_only_its_own_commands_pieces_from_a_batch() {
+    let engine = Engine::new(&["a", "b"]).await;
+    let commands = [engine.command().await, engine.command().await];
+    engine.record("a", commands[1]).await;
+    let streaming = async {
+        for offset in 0..50 {
+            let piece = json!({"offset": offset, "data": "AA=="});
+            let batch = commands.map(|command| {
+                json!({"position": command, "hash": "h", "occurrence": 0, "caller": "pod", "piece": piece})
+            });
+            engine.note(json!({"class": "b", "callBatch": batch})).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        engine.record("b", commands[1]).await;
+    };
+    let (all, part, ()) = tokio::join!(engine.export(None), engine.export(Some(commands[0])), streaming);
+    assert_eq!(all, Ok(Exported { commands: 2, responses: 100, unfinished: None }));
+    assert_eq!(part, Ok(Exported { commands: 1, responses: 50, unfinished: None }));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use decree_wire::delivery::Place;
@@ -45,7 +46,11 @@ pub(crate) struct CommandCalls {
     pub(super) requires_mark: bool,
     pub(super) has_key: bool,
     pub(super) span: CallSpan,
+    pub(crate) has_hook: bool,
+    pub(super) batches_notes: bool,
+    pub(super) is_proposed_by_class: bool,
     upstreams: Vec<String>,
+    streamed: Vec<String>,
     state: Mutex<State>,
 }
 
@@ -55,6 +60,8 @@ struct State {
     /// The number of calls in this attempt, and of those that have no result yet.
     started: usize,
     pending: usize,
+    /// The number of pending calls whose streams have begun to reach the application.
+    streaming: usize,
     /// When `pending` last became positive or zero.
     changed: Option<Instant>,
     /// For how long `pending` was positive in this attempt, up to `changed`.
@@ -82,15 +89,15 @@ struct Occurrences {
 #[derive(Debug)]
 pub(super) struct PendingCall<'a> {
     pub(super) id: CallId,
-    upstream: String,
+    pub(super) upstream: String,
+    is_streaming: AtomicBool,
     command: &'a CommandCalls,
 }
 
 impl CommandCalls {
-    pub(super) fn new(
-        place: Place<'_>,
-        Recording { upstreams, stored, normalizes, requires_mark, has_key, span, .. }: Recording<'_>,
-    ) -> Self {
+    pub(super) fn new(place: Place<'_>, recording: Recording<'_>) -> Self {
+        let Recording { upstreams, streamed, stored, normalizes, requires_mark, has_key, span, .. } =
+            recording;
         Self {
             epoch: place.incarnation.clone(),
             position: place.position,
@@ -100,7 +107,11 @@ impl CommandCalls {
             requires_mark,
             has_key,
             span,
+            has_hook: recording.has_hook,
+            batches_notes: recording.batches_notes,
+            is_proposed_by_class: recording.is_proposed_by_class,
             upstreams: upstreams.to_vec(),
+            streamed: streamed.to_vec(),
             state: Mutex::default(),
         }
     }
@@ -117,6 +128,11 @@ impl CommandCalls {
 
     pub(crate) fn records(&self, upstream: &str) -> bool {
         self.upstreams.iter().any(|recorded| recorded == upstream)
+    }
+
+    /// Whether the streamed responses of `upstream` are recorded in pieces.
+    pub(crate) fn streams(&self, upstream: &str) -> bool {
+        self.streamed.iter().any(|streamed| streamed == upstream)
     }
 
     pub(super) fn set_handler(&self, handler: Option<Arc<dyn RunningHandler>>) {
@@ -146,7 +162,7 @@ impl CommandCalls {
         occurrences.next += 1;
         occurrences.made = occurrences.made.max(occurrences.next);
         occurrences.failure = None;
-        Ok(PendingCall { id, upstream, command: self })
+        Ok(PendingCall { id, upstream, is_streaming: AtomicBool::new(false), command: self })
     }
 
     /// Prepares for another attempt at the command, which gets the same responses again. If the application has
@@ -204,6 +220,13 @@ impl CommandCalls {
         if state.pending > 0 { Some(Instant::now()) } else { state.changed }
     }
 
+    /// Whether the application has got nothing yet from one of its calls. A stream does not count once it has begun,
+    /// because clients stop reading at a last event such as `[DONE]`.
+    pub(super) fn has_unanswered_call(&self) -> bool {
+        let state = self.state.lock();
+        state.pending > state.streaming
+    }
+
     pub(crate) fn waiting_for(&self) -> Option<Duration> {
         let state = self.state.lock();
         let since = state.changed?;
@@ -212,15 +235,22 @@ impl CommandCalls {
 }
 
 impl PendingCall<'_> {
+    /// Notes that the application is about to get a piece of the response.
+    pub(super) fn set_streaming(&self) {
+        if !self.is_streaming.swap(true, Ordering::Relaxed) {
+            self.command.state.lock().streaming += 1;
+        }
+    }
+
     pub(super) fn finish(self, result: Result<RecordedResponse, Error>) -> Result<RecordedResponse, Error> {
         let mut state = self.command.state.lock();
         match &result {
             Ok(response) => {
                 let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
                 if occurrences.next == self.id.occurrence + 1 {
-                    occurrences.failure = response.is_failure().then(|| FailedCall {
+                    occurrences.failure = response.failure_status().map(|status| FailedCall {
                         upstream: self.upstream.clone(),
-                        status: response.status,
+                        status,
                         retry: CallId { occurrence: self.id.occurrence + 1, ..self.id.clone() },
                     });
                 }
@@ -239,6 +269,7 @@ impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let mut state = self.command.state.lock();
         state.pending -= 1;
+        state.streaming -= usize::from(*self.is_streaming.get_mut());
         if state.pending == 0
             && let Some(since) = state.changed.replace(Instant::now())
         {

@@ -80,7 +80,7 @@ impl DeliveryCalls for RecordedDelivery {
     }
 
     fn end_attempt(&self, has_responded: bool) -> AttemptCalls {
-        if has_responded && self.command.waiting_for().is_some() {
+        if has_responded && self.command.has_unanswered_call() {
             let position = self.command.position;
             tracing::warn!(%position, "the application responded without waiting for a recorded call; a replay may differ");
             if self.command.span == CallSpan::Handler {

@@ -1,8 +1,10 @@
 //! Elects the agent that makes a call, and appends its response.
 //!
 //! The first claim in the log wins, and the winner repeats it for as long as it works. After a silence, the others
-//! claim the call again. [`CommandRecords`] decides when that is a takeover.
+//! claim the call again. [`CommandRecords`] decides when that is a takeover, or breaks a stream.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
 use base64::Engine;
@@ -10,96 +12,191 @@ use base64::prelude::BASE64_STANDARD;
 use tokio::time::{sleep, timeout};
 
 use super::command::CommandCalls;
-use super::lookahead::Lookahead;
+use super::lookahead::{Lookahead, PinnedRecords};
+use super::outbox::{ENTRY_BYTES, Outbox, RENEW_INTERVAL, Registration};
+use super::precedence::Precedence;
+use super::source::{Progress, UpstreamResponse, UpstreamStream};
 use crate::protocol::calls::message::RecordedResponse;
-use crate::protocol::calls::records::CommandRecords;
+use crate::protocol::calls::records::{Claim, CommandRecords};
 use crate::protocol::calls::span::CallSpan;
-use crate::protocol::note::{CallId, CallNote, Content, ResponsePart};
+use crate::protocol::calls::stream::StreamEnd;
+use crate::protocol::note::{CallId, CallNote, CallUpdate, Content, LastPiece, ResponsePart};
 use crate::util::ambient::random_id;
 
-const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a caller may be silent before it is challenged, and again before it is replaced.
 const SILENCE: Duration = Duration::from_secs(3);
-/// Fits in a control entry after Base64 encoding.
-const PART_BYTES: usize = 180 << 10;
+
+/// What the candidates of one agent share.
+#[derive(Debug)]
+pub(super) struct Elections {
+    pub(super) agent: String,
+    pub(super) precedence: Precedence,
+    pub(super) outbox: Outbox,
+}
+
+impl Elections {
+    pub(super) fn new(agent: String) -> Self {
+        Self { agent, precedence: Precedence::default(), outbox: Outbox::default() }
+    }
+}
 
 /// One agent's attempt to make one call.
 #[derive(Debug)]
 pub(super) struct Candidate<'a> {
     lookahead: &'a Lookahead,
-    agent: &'a str,
+    elections: &'a Elections,
+    command: &'a CommandCalls,
+    records: PinnedRecords,
     claim: CallNote,
-    has_key: bool,
-    span: CallSpan,
 }
 
 impl<'a> Candidate<'a> {
-    pub(super) fn new(lookahead: &'a Lookahead, agent: &'a str, command: &CommandCalls, id: &CallId) -> Self {
+    pub(super) fn new(
+        lookahead: &'a Lookahead,
+        elections: &'a Elections,
+        command: &'a CommandCalls,
+        id: &CallId,
+    ) -> Self {
         // Not the pod's name, because a restarted sidecar must not mistake an earlier claim for its own.
         let caller = random_id().simple().to_string();
         let claim = CallNote { position: command.position, id: id.clone(), caller, part: None };
-        Self { lookahead, agent, claim, has_key: command.has_key, span: command.span }
+        Self { lookahead, elections, command, records: lookahead.pin(command.position), claim }
     }
 
     /// Returns once the log shows that this candidate holds the claim. Something else must be reading the log.
     pub(super) async fn win(&self) {
         let CallNote { position, id, caller, .. } = &self.claim;
-        let pinned = self.lookahead.pin(*position);
         // A replay finds the response before the log's end, and appends nothing.
         let _ = timeout(SILENCE, self.lookahead.reached_end(*position)).await;
         loop {
-            let claim = pinned.get(|records| records.claim(id).cloned());
+            let claim = self.observe_claim();
             if claim.as_ref().is_some_and(|claim| claim.caller == *caller) {
                 return;
             }
             let renewed = claim.map(|claim| claim.renewed);
-            let delay = if renewed.is_some() { SILENCE } else { Duration::ZERO };
             let changed = |records: &CommandRecords| {
                 (records.claim(id).map(|claim| claim.renewed) != renewed).then_some(())
             };
             tokio::select! {
                 biased;
-                () = pinned.wait_for(changed) => {}
-                () = self.keep_claiming(delay, SILENCE) => {}
+                () = self.records.wait_for(changed) => {}
+                never = self.contend(renewed.is_some()) => match never {},
             }
         }
     }
 
-    /// Keeps the claim until the response from `call` is in the log.
-    pub(super) async fn record(&self, call: impl Future<Output = RecordedResponse>) {
+    /// Keeps the claim until the response from `call` is in the log, or another agent's stream has begun.
+    pub(super) async fn record(&self, call: impl Future<Output: Into<UpstreamResponse>>, may_stream: bool) {
+        let Elections { agent, outbox, .. } = self.elections;
+        let CallNote { position, id, caller, .. } = self.claim.clone();
+        let handler = self.command.span == CallSpan::Handler;
+        let is_batched = self.command.batches_notes || may_stream;
+        let registration = is_batched
+            .then(|| outbox.register(CallUpdate { position, id, caller, handler, piece: None }, may_stream));
         let appending = async {
-            let encoded = call.await.encode();
-            let count = encoded.len().div_ceil(PART_BYTES) as u32;
-            for (index, data) in (0..).zip(encoded.chunks(PART_BYTES)) {
-                self.append(Some(ResponsePart { index, count, data: BASE64_STANDARD.encode(data) })).await;
+            let response: UpstreamResponse = call.await.into();
+            match (response, &registration) {
+                (UpstreamResponse::Stream(stream), Some(registration)) => {
+                    self.append_stream(stream, registration).await;
+                }
+                (response, _) => self.append_whole(response.collect().await).await,
             }
+        };
+        let renewing = async {
+            if is_batched {
+                return outbox.run(self.lookahead, agent).await;
+            }
+            sleep(RENEW_INTERVAL).await;
+            self.keep_claiming(RENEW_INTERVAL).await
         };
         tokio::select! {
             biased;
+            () = self.wait_for_rival() => {}
             () = appending => {}
-            () = self.keep_claiming(RENEW_INTERVAL, RENEW_INTERVAL) => {}
+            never = renewing => match never {},
         }
     }
 
-    /// Never returns.
-    async fn keep_claiming(&self, delay: Duration, interval: Duration) {
-        // Even an empty sleep lasts until the timer's next tick.
-        if !delay.is_zero() {
-            sleep(delay).await;
+    /// After [`Self::record`], challenges an agent whose stream came first, in case it falls silent.
+    pub(super) async fn follow_rival(&self) -> Infallible {
+        self.wait_for_rival().await;
+        self.win().await;
+        pending().await
+    }
+
+    /// Waits until the call has a stream from another candidate. One that was replaced may only have been slow.
+    async fn wait_for_rival(&self) {
+        let CallNote { id, caller, .. } = &self.claim;
+        let find = |records: &CommandRecords| (records.stream(id)?.caller != *caller).then_some(());
+        self.records.wait_for(find).await;
+    }
+
+    /// The call's claim, which also shows who made the last call.
+    fn observe_claim(&self) -> Option<Claim> {
+        let claim = self.records.get(|records| records.claim(&self.claim.id).cloned())?;
+        self.elections.precedence.observe_winner(claim.since, claim.caller == self.claim.caller);
+        Some(claim)
+    }
+
+    async fn contend(&self, is_claimed: bool) -> Infallible {
+        let precedence = &self.elections.precedence;
+        if is_claimed {
+            sleep(SILENCE).await;
+        } else {
+            precedence.wait_for_turn(self.command.position, self.command.is_proposed_by_class).await;
         }
+        precedence.defer_if_stopping().await;
+        self.keep_claiming(SILENCE).await
+    }
+
+    async fn keep_claiming(&self, interval: Duration) -> Infallible {
         loop {
             // An append to a leader that is gone can hang for longer than the claim lasts.
             let _ = tokio::join!(timeout(interval, self.append(None)), sleep(interval));
         }
     }
 
+    async fn append_stream(&self, mut stream: UpstreamStream, registration: &Registration<'_>) {
+        let mut head = Some(stream.head.clone());
+        let mut queued = 0;
+        let response = loop {
+            match stream.read().await {
+                Progress::Units(units) => {
+                    registration.push(head.take().as_ref(), &units, None);
+                    queued += units.len();
+                }
+                Progress::End(response) => break response,
+            }
+        };
+        let Some(streamed) = response.stream else { return self.append_whole(response).await };
+        let last =
+            LastPiece { complete: streamed.end == StreamEnd::Complete, stored: response.encode().len() };
+        registration.push(head.as_ref(), &response.body[queued..], Some(last));
+        registration.flushed().await;
+    }
+
+    async fn append_whole(&self, response: RecordedResponse) {
+        let encoded = response.encode();
+        let count = encoded.len().div_ceil(ENTRY_BYTES) as u32;
+        for (index, data) in (0..).zip(encoded.chunks(ENTRY_BYTES)) {
+            self.append(Some(ResponsePart { index, count, data: BASE64_STANDARD.encode(data) })).await;
+        }
+    }
+
     async fn append(&self, part: Option<ResponsePart>) {
         let note = CallNote { part, ..self.claim.clone() };
-        let content = match self.span {
+        let content = match self.command.span {
             CallSpan::Handler => Content::HandlerCall(note),
-            CallSpan::Response if self.has_key => Content::KeyedCall(note),
+            CallSpan::Response if self.command.has_key => Content::KeyedCall(note),
             CallSpan::Response => Content::Call(note),
         };
-        self.lookahead.append(self.agent, content).await;
+        self.lookahead.append(&self.elections.agent, content).await;
+    }
+}
+
+impl Drop for Candidate<'_> {
+    fn drop(&mut self) {
+        // The claim and the response can be read together.
+        self.observe_claim();
     }
 }

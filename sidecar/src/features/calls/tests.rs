@@ -14,6 +14,8 @@ use crate::protocol::calls::span::CallSpan;
 use crate::protocol::note::{Content, EndedHandlers, HistoryRecord, Note};
 use crate::replica::ports::calls::{CallRecords, DeliveryCalls, RecordedCalls, RunningHandler};
 
+mod streams;
+
 /// A log with one command, and an upstream whose responses are all different.
 struct Fixture {
     log: MemoryLog,
@@ -43,10 +45,10 @@ impl Fixture {
             self.keys.lock().push(key);
             let body = format!("{body} {}", self.calls()).into();
             sleep(Duration::from_secs(seconds)).await;
-            RecordedResponse { status: self.status.load(Ordering::Relaxed) as u16, headers: vec![], body }
+            RecordedResponse::whole(self.status.load(Ordering::Relaxed) as u16, vec![], body)
         };
         let request = RequestHash::of("llm", "POST", "/", body.as_bytes());
-        agent.calls.call(&agent.command, request, upstream).await.map(|response| response.body)
+        agent.calls.call(&agent.command, request, None, upstream).await.map(|response| response.body)
     }
 
     fn calls(&self) -> usize {

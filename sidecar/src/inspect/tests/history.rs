@@ -61,8 +61,7 @@ impl History {
 
     pub(super) fn call(&mut self, position: Position, hash: &str, body: &'static str) {
         let headers = vec![("set-cookie".into(), "id=hunter2".into())];
-        let data =
-            BASE64_STANDARD.encode(RecordedResponse { status: 200, headers, body: body.into() }.encode());
+        let data = BASE64_STANDARD.encode(RecordedResponse::whole(200, headers, body.into()).encode());
         let id = CallId { hash: hash.into(), occurrence: 0 };
         let part = Some(ResponsePart { index: 0, count: 1, data });
         self.note("a", Content::KeyedCall(CallNote { position, id, caller: "pod".into(), part }));

@@ -73,6 +73,7 @@ impl Proposer {
                 }
                 Ok(Ok(position)) => {
                     self.pending.insert(key, position, self.next());
+                    self.own_commands.record(position);
                     self.appended_end.store(position.0 + 1, Ordering::Relaxed);
                     return Ok((position, unknown_result.is_some()));
                 }

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::records::CommandRecords;
 use super::span::CallSpan;
-use crate::protocol::note::{CallNote, Content, HistoryRecord, Note};
+use crate::protocol::note::{CallNote, CallUpdate, Content, HistoryRecord, Note};
 
 /// Limit on the records that are not pinned. It is enforced whenever an eighth of it has been added.
 const CACHE_BYTES: usize = 8 << 20;
@@ -121,6 +121,7 @@ impl Ledger {
             }
             (_, Some(Content::KeyedCall(note))) => self.add_call(note, CallSpan::Response, entry),
             (_, Some(Content::HandlerCall(note))) => self.add_call(note, CallSpan::Handler, entry),
+            (_, Some(Content::CallBatch(batch))) => self.add_batch(batch, entry),
             (_, Some(Content::HandlersEnded(ended))) if ended.before <= at => {
                 for (command, records) in self.concerned(..ended.before, at) {
                     records.has_handler_ended |= ended.includes(command);
@@ -174,6 +175,22 @@ impl Ledger {
         }
     }
 
+    fn add_batch(&mut self, batch: Vec<CallUpdate>, entry: &Entry) {
+        // An entry is new to a command only once, and may be about several of its calls.
+        let mut by_command: BTreeMap<Position, Vec<CallUpdate>> = BTreeMap::new();
+        for update in batch {
+            self.added_bytes += update.piece.as_ref().map_or(0, |piece| piece.data.len());
+            by_command.entry(update.position).or_default().push(update);
+        }
+        for (command, updates) in by_command {
+            if let Some((_, records)) = self.concerned(command..=command, entry.position).next() {
+                for update in updates {
+                    records.add_update(update, entry);
+                }
+            }
+        }
+    }
+
     fn add_history(&mut self, record: &HistoryRecord, at: Position) {
         for (command, _) in &record.corrections {
             for (_, records) in self.concerned(*command..=*command, at) {
@@ -217,8 +234,10 @@ mod tests {
 
     use super::*;
     use crate::log::NewEntry;
+    use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse};
     use crate::protocol::calls::records::{Lookup, MAX_COMMAND_BYTES};
-    use crate::protocol::note::{CallId, EndedHandlers, ResponsePart, StreamStop};
+    use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
+    use crate::protocol::note::{CallId, EndedHandlers, LastPiece, ResponsePart, StreamPiece, StreamStop};
 
     const COMMAND: Position = Position(10);
 
@@ -292,6 +311,82 @@ mod tests {
             [part("a", 0, "1"), part("b", 0, "x"), part("b", 0, "x"), part("b", 1, "y"), part("a", 1, "2")];
         assert_eq!(result(notes[..3].to_vec()), Lookup::Open);
         assert_eq!(result(notes), Lookup::Response("xy".into()));
+    }
+
+    const COMPLETE: Option<LastPiece> = Some(LastPiece { complete: true, stored: 10 });
+
+    fn update(caller: &str, offset: usize, data: &str, last: Option<LastPiece>) -> CallUpdate {
+        let head = StreamHead { status: 200, headers: vec![], unit: Unit::Line };
+        let head = (offset == 0).then(|| BASE64_STANDARD.encode(head.encode()));
+        let piece = Some(StreamPiece { head, offset, data: BASE64_STANDARD.encode(data), last });
+        CallUpdate { position: COMMAND, id: id(), caller: caller.into(), handler: false, piece }
+    }
+
+    fn piece(caller: &str, offset: usize, data: &str, last: Option<LastPiece>) -> Content {
+        Content::CallBatch(vec![update(caller, offset, data, last)])
+    }
+
+    /// The body and the end of the call's response, if it has one.
+    fn streamed(notes: impl IntoIterator<Item = (i64, Content)>) -> Option<(Bytes, StreamEnd)> {
+        let Lookup::Response(encoded) = records(notes).look_up(&id(), CallSpan::Response) else {
+            return None;
+        };
+        let response = RecordedResponse::decode(&encoded).unwrap();
+        Some((response.body.clone(), response.end()))
+    }
+
+    #[test]
+    fn the_first_stream_wins_and_repeated_pieces_count_once() {
+        let notes = [
+            call(COMMAND, "b", None),
+            piece("a", 0, "1", None),
+            piece("b", 0, "x", COMPLETE),
+            call(COMMAND, "c", Some((0, 1, b"y"))),
+            piece("a", 0, "12", None),
+            piece("a", 0, "1", None),
+            piece("a", 1, "23", COMPLETE),
+            piece("a", 3, "4", None),
+        ];
+        assert_eq!(streamed(notes.map(|note| (0, note))), Some(("123".into(), StreamEnd::Complete)));
+        let whole_first = [call(COMMAND, "b", Some((0, 1, b"y"))), piece("a", 0, "1", COMPLETE)];
+        assert_eq!(result(whole_first), Lookup::Response("y".into()));
+    }
+
+    #[test]
+    fn an_unanswered_challenge_breaks_a_stream_for_good() {
+        let challenge = |time| (time, call(COMMAND, "b", None));
+        let first = (0, piece("a", 0, "1", None));
+        let answered = [first.clone(), challenge(3000), (4000, piece("a", 1, "2", None)), challenge(6000)];
+        assert_eq!(streamed(answered), None);
+        let unanswered = [first, challenge(3000), challenge(6000), (6001, piece("a", 1, "2", COMPLETE))];
+        assert_eq!(streamed(unanswered), Some(("1".into(), StreamEnd::CallerLost)));
+    }
+
+    #[test]
+    fn a_stream_ends_at_a_gap_at_its_limit_and_with_its_command() {
+        for (note, end) in [
+            (piece("a", 2, "3", None), StreamEnd::Broken),
+            (piece("a", 1, &"2".repeat(MAX_RESPONSE_BYTES), None), StreamEnd::Broken),
+            (history(COMMAND), StreamEnd::Abandoned),
+        ] {
+            let notes = [piece("a", 0, "1", None), note, piece("a", 1, "2", COMPLETE)];
+            assert_eq!(streamed(notes.map(|note| (0, note))), Some(("1".into(), end)));
+        }
+    }
+
+    #[test]
+    fn only_unfinished_streams_count_toward_a_commands_limit_with_their_whole_size() {
+        let data = "1".repeat(MAX_RESPONSE_BYTES);
+        for (last, refused) in [(COMPLETE, 0), (None, 2)] {
+            let streams = (0..5).map(|occurrence| CallUpdate {
+                id: CallId { occurrence, ..id() },
+                ..update("a", 0, &data, last)
+            });
+            let records = records([(0, Content::CallBatch(streams.collect())), (0, history(COMMAND))]);
+            let responses = records.responses(CallSpan::Response).unwrap();
+            assert_eq!(responses.len(), 5);
+            assert_eq!(responses.values().filter(|encoded| encoded.is_empty()).count(), refused);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use mime::{MULTIPART, Mime};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::stream::{StreamEnd, StreamHead, Unit};
 use crate::protocol::note::CallId;
 use crate::util::multipart;
 
@@ -78,25 +79,64 @@ pub(crate) struct RecordedResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, Bytes)>,
     pub(crate) body: Bytes,
+    /// Set if it was recorded as a stream. Version 2 stores this after the other fields.
+    #[serde(skip)]
+    pub(crate) stream: Option<Streamed>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Streamed {
+    pub(crate) unit: Unit,
+    pub(crate) end: StreamEnd,
 }
 
 impl RecordedResponse {
-    /// Whether the same request may succeed later.
-    pub(crate) fn is_failure(&self) -> bool {
-        matches!(self.status, 408 | 429 | 500..)
+    pub(crate) fn whole(status: u16, headers: Vec<(String, Bytes)>, body: Bytes) -> Self {
+        Self { status, headers, body, stream: None }
+    }
+
+    pub(crate) fn of_stream(head: StreamHead, body: Bytes, end: StreamEnd) -> Self {
+        let StreamHead { status, headers, unit } = head;
+        Self { status, headers, body, stream: Some(Streamed { unit, end }) }
+    }
+
+    /// How the body ends. Only a stream can be incomplete.
+    pub(crate) fn end(&self) -> StreamEnd {
+        self.stream.map_or(StreamEnd::Complete, |stream| stream.end)
+    }
+
+    /// The status to report if the call has failed, and the same request may succeed later.
+    pub(crate) fn failure_status(&self) -> Option<u16> {
+        if self.end().is_failure() {
+            return Some(502);
+        }
+        matches!(self.status, 408 | 429 | 500..).then_some(self.status)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        // Neither step can fail on bytes in memory.
-        let plain = postcard::to_stdvec(self).unwrap_or_default();
-        zstd::bulk::compress(&plain, COMPRESSION_LEVEL).unwrap_or_default().into()
+        // No step can fail on bytes in memory.
+        let (version, plain) = match self.stream {
+            Some(stream) => (&[STREAM_VERSION][..], postcard::to_stdvec(&(self, stream))),
+            None => (&[][..], postcard::to_stdvec(self)),
+        };
+        let compressed =
+            zstd::bulk::compress(&plain.unwrap_or_default(), COMPRESSION_LEVEL).unwrap_or_default();
+        [version, &compressed[..]].concat().into()
     }
 
     pub(crate) fn decode(encoded: &[u8]) -> Option<Self> {
-        let mut plain = Vec::new();
-        zstd::Decoder::with_buffer(encoded).ok()?.take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
-        postcard::from_bytes(&plain).ok()
+        if !is_stream(encoded) {
+            return postcard::from_bytes(&decompress(encoded)?).ok();
+        }
+        let (response, stream): (Self, Streamed) = postcard::from_bytes(&decompress(&encoded[1..])?).ok()?;
+        Some(Self { stream: Some(stream), ..response })
     }
+}
+
+fn decompress(compressed: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = Vec::new();
+    zstd::Decoder::with_buffer(compressed).ok()?.take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
+    Some(plain)
 }
 
 #[cfg(test)]
@@ -113,16 +153,35 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_response_is_stable() {
-        let response =
-            RecordedResponse { status: 200, headers: vec![("a".into(), "b".into())], body: "hi".into() };
+        let response = RecordedResponse::whole(200, vec![("a".into(), "b".into())], "hi".into());
         let stored = zstd::bulk::compress(b"\xc8\x01\x01\x01a\x01b\x02hi", 3).unwrap();
         assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
         assert_eq!(RecordedResponse::decode(&response.encode()), Some(response));
     }
 
     #[test]
+    fn the_encoding_of_a_stream_is_stable_and_only_a_broken_one_is_a_failure() {
+        for (end, byte, failure) in [
+            (StreamEnd::Complete, 0, None),
+            (StreamEnd::Broken, 1, Some(502)),
+            (StreamEnd::CallerLost, 2, Some(502)),
+            (StreamEnd::Abandoned, 3, None),
+        ] {
+            let head = StreamHead { status: 200, headers: vec![], unit: Unit::Event };
+            let response = RecordedResponse::of_stream(head, "hi".into(), end);
+            let plain = [&b"\xc8\x01\x00\x02hi\x00"[..], &[byte]].concat();
+            let stored = [vec![2], zstd::bulk::compress(&plain, 3).unwrap()].concat();
+            assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
+            assert_eq!(response.failure_status(), failure);
+            assert!(is_stream(&response.encode()));
+            assert_eq!(RecordedResponse::decode(&response.encode()), Some(response));
+        }
+        assert!(!is_stream(&RecordedResponse::whole(200, vec![], "hi".into()).encode()));
+    }
+
+    #[test]
     fn an_empty_or_oversized_record_is_not_decoded() {
-        let oversized = RecordedResponse { status: 200, headers: vec![], body: vec![0; 6 << 20].into() };
+        let oversized = RecordedResponse::whole(200, vec![], vec![0; 6 << 20].into());
         assert_eq!(
             [RecordedResponse::decode(b""), RecordedResponse::decode(&oversized.encode())],
             [None, None]

@@ -4,6 +4,8 @@
 //!   because a control entry holds at most 256 KiB.
 //! - A takeover needs two claims, 2.5 seconds of log time apart, with no renewal between them. A caller cannot renew
 //!   its claim while the log is unavailable, so a single timeout would repeat the call after every failover.
+//! - A stream arrives in pieces. From the first on, applications may have seen some of it, so no other response can take
+//!   its place. What would have been a takeover then breaks it.
 //! - Once the log shows that some agent has finished the command, a call without a response fails. A replay therefore
 //!   never reaches the upstream, and knows where to stop looking for a response.
 //! - Failed calls are recorded too. If a command succeeded at its third attempt, every replay reads the same two
@@ -17,8 +19,10 @@ use bytes::Bytes;
 use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 
+use super::message::{MAX_RESPONSE_BYTES, RecordedResponse};
 use super::span::CallSpan;
-use crate::protocol::note::{CallId, CallNote, ResponsePart, StreamStop};
+use super::stream::{StreamEnd, StreamHead};
+use crate::protocol::note::{CallId, CallNote, CallUpdate, ResponsePart, StreamPiece, StreamStop};
 
 /// Limit on the encoded responses of one command. A replica holds them in memory together.
 pub(crate) const MAX_COMMAND_BYTES: usize = 16 << 20;
@@ -41,10 +45,26 @@ pub(crate) enum Lookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) caller: String,
-    /// The position of the caller's last claim.
+    /// The position at which it became the caller.
+    pub(crate) since: Position,
+    /// The position of the caller's last claim or piece.
     pub(crate) renewed: Position,
     /// The log time of the first claim by anyone else since then.
     challenged: Option<i64>,
+}
+
+/// A streamed response whose end is not in the log.
+#[derive(Debug)]
+pub(crate) struct OpenStream {
+    pub(crate) caller: String,
+    pub(crate) head: StreamHead,
+    pub(crate) body: Vec<u8>,
+}
+
+impl OpenStream {
+    fn encode(&self, end: StreamEnd) -> Bytes {
+        RecordedResponse::of_stream(self.head.clone(), Bytes::copy_from_slice(&self.body), end).encode()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -57,13 +77,14 @@ pub(crate) struct CommandRecords {
     pub(crate) is_finished: bool,
     /// Its handler has ended in some agent.
     pub(crate) has_handler_ended: bool,
-    /// The last claim, renewal or part of a response.
+    /// The last claim, renewal, or part or piece of a response.
     pub(crate) last_call_note: Option<Position>,
     /// Where its response is stopped, or `Some(None)` once an agent has read it to its end.
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
     /// The number of parts and their data, for each incomplete response and its caller.
     parts: BTreeMap<(CallId, String), (u32, Vec<u8>)>,
+    streams: BTreeMap<CallId, OpenStream>,
     responses: Responses,
     pub(crate) bytes: usize,
     /// The first attempt that was aborted with each status.
@@ -84,9 +105,16 @@ impl CommandRecords {
     pub(crate) fn look_up(&self, id: &CallId, span: CallSpan) -> Lookup {
         match self.responses.get(id) {
             Some(response) => Lookup::Response(response.clone()),
-            None if self.is_closed(span) => Lookup::Finished,
+            None if self.is_closed(span) => match self.streams.get(id) {
+                Some(stream) => Lookup::Response(stream.encode(StreamEnd::Abandoned)),
+                None => Lookup::Finished,
+            },
             None => Lookup::Open,
         }
+    }
+
+    pub(crate) fn stream(&self, id: &CallId) -> Option<&OpenStream> {
+        self.streams.get(id)
     }
 
     pub(crate) fn claim(&self, id: &CallId) -> Option<&Claim> {
@@ -106,7 +134,13 @@ impl CommandRecords {
 
     /// All responses, once the command can get no more.
     pub(crate) fn responses(&self, span: CallSpan) -> Option<Responses> {
-        self.is_closed(span).then(|| self.responses.clone())
+        self.is_closed(span).then(|| {
+            let mut responses = self.responses.clone();
+            for (id, stream) in &self.streams {
+                responses.insert(id.clone(), stream.encode(StreamEnd::Abandoned));
+            }
+            responses
+        })
     }
 
     pub(crate) fn add_call(
@@ -118,18 +152,77 @@ impl CommandRecords {
         self.last_call_note = Some(entry.position);
         match part {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
+            Some(_) if self.streams.contains_key(&id) => {}
             Some(part) => self.add_part(id, caller, part),
-            None => match self.claims.get_mut(&id) {
-                Some(claim)
-                    if claim.caller != caller
-                        && claim
-                            .challenged
-                            .is_none_or(|at| entry.log_time.saturating_sub(at) < CHALLENGE_MS) =>
-                {
-                    claim.challenged.get_or_insert(entry.log_time);
-                }
-                _ => _ = self.claims.insert(id, Claim { caller, renewed: entry.position, challenged: None }),
-            },
+            None => self.add_claim(id, caller, entry),
+        }
+    }
+
+    pub(crate) fn add_update(&mut self, update: CallUpdate, entry: &Entry) {
+        let CallUpdate { id, caller, handler, piece, .. } = update;
+        let span = if handler { CallSpan::Handler } else { CallSpan::Response };
+        self.last_call_note = Some(entry.position);
+        match piece {
+            _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
+            Some(piece) => self.add_piece(id, caller, piece, entry.position),
+            None => self.add_claim(id, caller, entry),
+        }
+    }
+
+    fn add_claim(&mut self, id: CallId, caller: String, entry: &Entry) {
+        if let Some(claim) = self.claims.get_mut(&id).filter(|claim| claim.caller != caller) {
+            let challenged = *claim.challenged.get_or_insert(entry.log_time);
+            if entry.log_time.saturating_sub(challenged) < CHALLENGE_MS {
+                return;
+            }
+            if self.streams.contains_key(&id) {
+                return self.end_stream(id, StreamEnd::CallerLost);
+            }
+        }
+        self.grant(id, caller, entry.position);
+    }
+
+    /// Gives `caller` the claim, or renews it.
+    fn grant(&mut self, id: CallId, caller: String, at: Position) {
+        let held = self.claims.get(&id).filter(|claim| claim.caller == caller);
+        let since = held.map_or(at, |claim| claim.since);
+        self.claims.insert(id, Claim { caller, since, renewed: at, challenged: None });
+    }
+
+    /// The stream whose first piece comes first is the response, even if its caller has been replaced.
+    fn add_piece(&mut self, id: CallId, caller: String, piece: StreamPiece, at: Position) {
+        let Ok(data) = BASE64_STANDARD.decode(piece.data) else { return };
+        if !self.streams.contains_key(&id) {
+            let Some(encoded) = piece.head.and_then(|head| BASE64_STANDARD.decode(head).ok()) else { return };
+            let Some(head) = StreamHead::decode(&encoded) else { return };
+            self.bytes += encoded.len();
+            if self.bytes + data.len() > MAX_COMMAND_BYTES {
+                self.responses.insert(id, Bytes::new());
+                return;
+            }
+            self.streams.insert(id.clone(), OpenStream { caller: caller.clone(), head, body: Vec::new() });
+        }
+        let Some(stream) = self.streams.get_mut(&id).filter(|stream| stream.caller == caller) else { return };
+        // A retried append can repeat data. There is a gap only if the log has lost an entry.
+        let Some(repeated) = stream.body.len().checked_sub(piece.offset) else {
+            return self.end_stream(id, StreamEnd::Broken);
+        };
+        let added = data.get(repeated..).unwrap_or_default();
+        if self.bytes + added.len() > MAX_COMMAND_BYTES
+            || stream.body.len() + added.len() > MAX_RESPONSE_BYTES
+        {
+            return self.end_stream(id, StreamEnd::Broken);
+        }
+        stream.body.extend_from_slice(added);
+        self.bytes += added.len();
+        let Some(last) = piece.last else { return self.grant(id, caller, at) };
+        self.bytes -= stream.body.len().saturating_sub(last.stored);
+        self.end_stream(id, if last.complete { StreamEnd::Complete } else { StreamEnd::Broken });
+    }
+
+    fn end_stream(&mut self, id: CallId, end: StreamEnd) {
+        if let Some(stream) = self.streams.remove(&id) {
+            self.responses.insert(id, stream.encode(end));
         }
     }
 

@@ -46,22 +46,19 @@ impl Transcript {
             return;
         }
         self.ledger.observe(entry, &self.class);
-        let id = match Note::read(&entry.body, &self.class).map(|note| note.content) {
-            Some(Content::Call(note) | Content::KeyedCall(note) | Content::HandlerCall(note))
-                if note.position == self.command =>
-            {
-                note.id
-            }
-            _ => return,
-        };
-        let response = match self.ledger.records(self.command).map(|records| records.look_up(&id, self.span))
+        if let Some(Content::Call(note) | Content::KeyedCall(note) | Content::HandlerCall(note)) =
+            Note::read(&entry.body, &self.class).map(|note| note.content)
+            && note.position == self.command
+            && self.calls.iter().all(|call| call.id != note.id)
         {
-            Some(Lookup::Response(encoded)) => Some((entry.log_time, encoded)),
-            _ => None,
-        };
-        match self.calls.iter_mut().rfind(|call| call.id == id) {
-            Some(call) => call.response = call.response.take().or(response),
-            None => self.calls.push(LoggedCall { id, started: entry.log_time, response }),
+            self.calls.push(LoggedCall { id: note.id, started: entry.log_time, response: None });
+        }
+        let Some(records) = self.ledger.records(self.command) else { return };
+        // A stream also ends with a batch, or with its command.
+        for call in self.calls.iter_mut().filter(|call| call.response.is_none()) {
+            if let Lookup::Response(encoded) = records.look_up(&call.id, self.span) {
+                call.response = Some((entry.log_time, encoded));
+            }
         }
     }
 }

@@ -12,7 +12,9 @@ use decree_wire::heartbeat::Trouble;
 use decree_wire::hook::{command_generator, encode_entropy};
 use decree_wire::key::{Concurrency, Key, NoKey};
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, Settings};
+use decree_wire::settings::{
+    ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, STREAMED_CALLS_LEVEL, Settings,
+};
 use decree_wire::{ancestor, record, validity};
 
 use super::idempotent::idempotent;
@@ -125,6 +127,8 @@ pub(crate) struct Decided {
     input: Input,
     pub(crate) role: Arc<Role>,
     pub(super) action: Action,
+    /// A pod of this class took the command's request.
+    is_proposed_by_class: bool,
     /// Set if it is delivered, and may overlap commands with other keys.
     pub(crate) key: Option<Key>,
     /// Why it runs alone, if it is a command in a class with keys.
@@ -213,6 +217,8 @@ impl Decided {
             routed: Some(&self.settings.class.extensions.routed),
             streamed: &self.settings.class.extensions.streamed,
             normalizes: self.settings.log.level() >= NORMALIZED_CALLS_LEVEL,
+            batches_notes: self.settings.log.level() >= STREAMED_CALLS_LEVEL,
+            is_proposed_by_class: self.is_proposed_by_class,
             requires_mark: self.settings.class.extensions.concurrency.is_some(),
             has_key: self.key.is_some(),
             ..Recording::default()
@@ -326,6 +332,8 @@ impl Decider {
         let settings = Arc::clone(&self.state.settings);
         self.state.log_time = self.state.log_time.max(input.entry.log_time);
         self.state.floor = self.state.floor.max(settings.log.window_start(position));
+        let is_proposed_by_class = matches!(&input.entry.body,
+            Body::Command(command) if command.proposing_class() == Some(self.role.class.as_str()));
         let is_addressed = self.take_address(&mut input.entry.body);
         let earlier_schedules = Arc::clone(&self.state.schedules);
         let action = self.fire_schedule(&mut input).unwrap_or(action);
@@ -374,6 +382,7 @@ impl Decider {
             input,
             role: Arc::clone(&self.role),
             action,
+            is_proposed_by_class,
             key: key.and_then(Result::ok),
             no_key: key.and_then(Result::err),
             log_time,

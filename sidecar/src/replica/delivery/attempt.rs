@@ -14,7 +14,7 @@ use crate::app::instance::verdict::Observation;
 use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
 use crate::hook::table::Slot;
 use crate::protocol::calls::Recording;
-use crate::protocol::calls::span::CallSpan;
+use crate::protocol::calls::span::{CallSpan, generator};
 use crate::replica::core::policy::{Attempt, RetryPolicy};
 use crate::replica::diagnosis;
 use crate::replica::halt::Halt;
@@ -80,7 +80,8 @@ impl Lane {
         recording: Recording<'a>,
     ) -> PendingCommand<'a> {
         let span = CallSpan::of_command(delivery.command);
-        let recording = Recording { span, is_detached: policy.is_detached, ..recording };
+        let has_hook = generator(delivery.command).is_some();
+        let recording = Recording { span, has_hook, is_detached: policy.is_detached, ..recording };
         PendingCommand {
             delivery,
             policy,

@@ -22,13 +22,15 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 /// Starts draining and waits until everything is flushed.
 pub(super) async fn drain(State(state): State<ApiState>) -> Result<StatusCode, Problem> {
     let shutdown = state.agent.shutdown();
+    let features = state.agent.features();
     shutdown.begin();
     match timeout(shutdown.current().drain_limit() + RESPONSE_MARGIN, shutdown.wait_for(Phase::Flushed)).await
     {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
-        // A final snapshot may take the whole grace period, so the client must ask again.
+        // A final snapshot or a recorded stream may take the whole grace period, so the client must ask again.
         Err(_)
-            if state.agent.features().handover.is_used()
+            if (features.handover.is_used()
+                || features.calls.get().is_some_and(|calls| calls.has_streams()))
                 && Some(Instant::now()) < shutdown.current().flush_deadline() =>
         {
             Ok(StatusCode::ACCEPTED)

@@ -2,7 +2,8 @@
 //! `abort` says what it does with its own response if the call fails. With an origin and a space before the path, it
 //! makes the call as a hook routes it.
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use decree_wire::group::Durability;
 use decree_wire::hook::{ACCEPT_STREAM_HEADER, ORIGIN_HEADER, ROUTES_HEADER};
-use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECORDING_LEVEL};
+use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECORDING_LEVEL, STREAMED_CALLS_LEVEL};
 use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
@@ -28,6 +29,15 @@ use crate::support::web;
 use crate::wait::{until, until_some};
 
 pub(super) const KEY: &str = "Bearer key";
+pub(super) const EVENTS: [&str; 3] = ["data: one\n\n", "data: two\r\n\r\n", "data: three\n\n"];
+/// Together they are more than a socket takes.
+pub(super) const LARGE_EVENTS: usize = 4000;
+
+pub(super) fn large_event() -> String {
+    format!("data: {}\n\n", "x".repeat(1024))
+}
+
+const EVENT_STREAM: [(&str, &str); 1] = [("content-type", "text/event-stream")];
 
 #[derive(Default)]
 pub(super) struct Model {
@@ -51,6 +61,46 @@ fn broken(start: String) -> Response {
     Body::from_stream(stream::iter([Ok(start)]).chain(error)).into_response()
 }
 
+/// Sends one and a half events, and the rest once the model is not holding. Comments would be events too, so it sends
+/// nothing meanwhile.
+fn events(model: Arc<Model>) -> Response {
+    let mut start = EVENTS.concat();
+    let rest = start.split_off(EVENTS[0].len() + 4);
+    let rest = stream::once(async move {
+        while model.is_holding.load(SeqCst) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok::<_, std::io::Error>(rest)
+    });
+    (EVENT_STREAM, Body::from_stream(stream::iter([Ok(start)]).chain(rest))).into_response()
+}
+
+/// Sends many events, and breaks off once they are written.
+fn broken_events() -> Response {
+    let events = stream::repeat_with(|| Ok(large_event())).take(LARGE_EVENTS);
+    let pause = stream::once(tokio::time::sleep(Duration::from_secs(1)));
+    let error = pause.map(|()| Err(std::io::Error::other("broken")));
+    (EVENT_STREAM, Body::from_stream(events.chain(error))).into_response()
+}
+
+/// Copies a raw response to `received` as it arrives. Returns it, with status 502 if it lacks the last chunk.
+fn read_stream(api: SocketAddr, agent: usize, path: &str, received: &Mutex<String>) -> (u16, String) {
+    received.lock().clear();
+    let Ok(mut connection) = TcpStream::connect(api) else { return (0, String::new()) };
+    let head = format!("host: test\r\nconnection: close\r\nx-agent: {agent}\r\ncontent-length: 0");
+    let _ = write!(connection, "POST /v1/upstreams/llm{path} HTTP/1.1\r\n{head}\r\n\r\n");
+    if path.contains("broken") {
+        // A replay then reaches the error while the socket is full.
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(length @ 1..) = connection.read(&mut buffer) {
+        received.lock().push_str(str::from_utf8(&buffer[..length]).unwrap());
+    }
+    let response = received.lock().clone();
+    (if response.ends_with("\r\n0\r\n\r\n") { 200 } else { 502 }, response)
+}
+
 async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response {
     model.calls.lock().push(request.headers().clone());
     let start = || stream::iter([Ok::<_, std::io::Error>(random(36))]);
@@ -65,6 +115,8 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
         "/silent" => std::future::pending().await,
         "/stalled" => Body::from_stream(start().chain(stream::pending())).into_response(),
         "/broken" => broken(random(36)),
+        "/events" => events(model),
+        "/events/broken" => broken_events(),
         "/failing" => (StatusCode::INTERNAL_SERVER_ERROR, random(36)).into_response(),
         _ => {
             let held =
@@ -78,6 +130,8 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
 /// One instance. Dropping it closes its port and connections.
 struct App {
     answers: Arc<Mutex<Vec<String>>>,
+    /// What has arrived of the last stream.
+    received: Arc<Mutex<String>>,
     runtime: Option<Runtime>,
 }
 
@@ -94,8 +148,11 @@ impl App {
     fn start(agent: usize, port: u16, api: SocketAddr, prompt: &'static str) -> Self {
         let answers = Arc::<Mutex<Vec<String>>>::default();
         let stored = Arc::clone(&answers);
+        let received = Arc::<Mutex<String>>::default();
+        let progress = Arc::clone(&received);
         let apply = async move |path: String| {
             let on_failure = path.split_once('?').map(|(_, query)| query.to_owned());
+            let stream_path = path.starts_with("/events").then(|| path.clone());
             let call = move || {
                 if let Some(kind) = path.strip_prefix("/upload/") {
                     let boundary =
@@ -118,10 +175,16 @@ impl App {
                 let body = if path == "/without-prompt" { "" } else { prompt };
                 request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, body)
             };
-            let response = tokio::task::spawn_blocking(call).await.unwrap();
-            let status = response.status;
-            let body = response.header("location").unwrap_or(&response.body);
-            let answer = format!("{status} {body:.100} {:x}", Sha256::digest(body));
+            let progress = Arc::clone(&progress);
+            let calling = tokio::task::spawn_blocking(move || match stream_path {
+                Some(path) => read_stream(api, agent, &path, &progress),
+                None => {
+                    let response = call();
+                    (response.status, response.header("location").unwrap_or(&response.body).to_owned())
+                }
+            });
+            let (status, body) = calling.await.unwrap();
+            let answer = format!("{status} {body:.100} {:x}", Sha256::digest(&body));
             let on_failure = if status == 200 { None } else { on_failure.as_deref() };
             if on_failure == Some("reject") {
                 return StatusCode::SERVICE_UNAVAILABLE.into_response();
@@ -139,7 +202,7 @@ impl App {
         runtime.spawn(async {
             axum::serve(listener, Router::new().route("/", axum::routing::post(apply))).await
         });
-        Self { answers, runtime: Some(runtime) }
+        Self { answers, received, runtime: Some(runtime) }
     }
 }
 
@@ -161,12 +224,21 @@ impl Class {
     }
 
     pub(super) fn with_max_attempts(agents: usize, max_attempts: u32) -> Self {
+        Self::new(agents, max_attempts, false)
+    }
+
+    pub(super) fn with_streams(agents: usize) -> Self {
+        Self::new(agents, 8, true)
+    }
+
+    fn new(agents: usize, max_attempts: u32, streams: bool) -> Self {
         let runtime = Runtime::new().unwrap();
         let model = Arc::<Model>::default();
         let address = runtime.block_on(web::serve(Router::new().fallback(respond).with_state(model.clone())));
         let breaker = json!({"timeoutMs": 600_000});
         let url = format!("http://{address}");
-        let upstream = json!({"name": "llm", "url": url, "timeoutMs": 3000, "breaker": breaker});
+        let timeout_ms = if streams { 60_000 } else { 3000 };
+        let upstream = json!({"name": "llm", "url": url, "timeoutMs": timeout_ms, "breaker": breaker});
         let members = Members::fixed(agents, Durability::Quorum, |document| {
             let features = json!({"upstreams": [upstream], "snapshots": {"everyCommands": 1000}});
             document.features = serde_json::from_value(features).unwrap();
@@ -175,6 +247,10 @@ impl Class {
             settings.level = Some(RECORDING_LEVEL);
             settings.classes.get_mut("a").unwrap().max_attempts = max_attempts;
             settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["llm".into()];
+            if streams {
+                settings.level = Some(STREAMED_CALLS_LEVEL);
+                settings.classes.get_mut("a").unwrap().extensions.streamed = vec!["llm".into()];
+            }
         });
         let apps = members.all.iter().map(|member| {
             let port = free_port();
@@ -252,6 +328,13 @@ impl Class {
         self.apps[n].1.as_ref().unwrap().answers.lock().clone()
     }
 
+    /// The head and the raw body of the last stream, as far as application `n` has read it.
+    pub(super) fn received(&self, n: usize) -> (String, String) {
+        let received = self.apps[n].1.as_ref().unwrap().received.lock();
+        let (head, body) = received.split_once("\r\n\r\n").unwrap_or_default();
+        (head.to_owned(), body.to_owned())
+    }
+
     /// Opens every agent's breaker with calls that pass through, because no command is in delivery.
     pub(super) fn open_breakers(&mut self) {
         self.until_equal();
@@ -267,6 +350,21 @@ impl Class {
         for member in &self.members.all {
             member.until_snapshot(wanted);
         }
+    }
+
+    /// Checks that a replay and a restore reach the same answers without a call. With one attempt for each command, a
+    /// rejection that counted or a delivery in doubt would halt them.
+    pub(super) fn assert_rebuilds(&mut self) {
+        let answers = self.until_equal();
+        let calls = self.calls().len();
+        self.restart_app(1);
+        assert_eq!(self.until_equal(), answers);
+        self.snapshot();
+        self.replace(2);
+        assert_eq!(self.until_equal(), answers);
+        assert!(self.members.all[2].status()["snapshots"]["restored"].is_number());
+        assert_eq!(self.calls().len(), calls);
+        assert!(self.members.all.iter().all(|member| member.trouble("NotDeterministic").is_none()));
     }
 
     /// Waits until all replicas are running with equal digests and answers, and returns those. Restarts the

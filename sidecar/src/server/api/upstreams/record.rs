@@ -1,25 +1,34 @@
-//! Answers a command's call from the log, and reads the upstream's whole response if this agent makes the call.
+//! Answers a command's call from the log, and reads the upstream's response if this agent makes the call.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::BoxError;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use decree_wire::attributes::header::IDEMPOTENCY_KEY;
+use decree_wire::hook::{ACCEPT_STREAM_HEADER, STREAM_HEADER};
 use decree_wire::record::MAX_VALUE;
 use decree_wire::shown::truncate;
+use futures::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use tokio::time::{sleep, timeout};
+use hyper::body::Body as _;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::forward::Destination;
 use super::{location, redirect};
-use crate::features::calls::{self, Calls, CommandCalls};
+use crate::features::calls::{
+    self, Calls, Chunks, CommandCalls, StreamFeed, Units, UpstreamResponse, UpstreamStream,
+};
 use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
+use crate::protocol::calls::stream::{MAX_HEAD_BYTES, StreamEnd, StreamHead, Unit};
 use crate::server::body::{BODY_TIMEOUT, body_timeout};
+use crate::server::listener::WritePause;
 use crate::server::problem::Problem;
+use crate::server::response::abort;
 use crate::upstream::Error;
 
 /// Limit on a whole call, unless the upstream's timeout is longer. A stream that never ends would stop the class.
@@ -34,7 +43,9 @@ pub(super) async fn call(
     destination: Destination,
     request: Request,
 ) -> Result<Response, Problem> {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
+    // A hook orders each read of a response, which it can do only for some clients.
+    let accepts_stream = parts.headers.remove(ACCEPT_STREAM_HEADER).is_some() || !command.has_hook;
     // Not from the budget for bodies. The commands that wait behind this one can exhaust it in one replica alone.
     let body = timeout(BODY_TIMEOUT, to_bytes(body, MAX_VALUE)).await.map_err(|_| body_timeout())?;
     let body = body.map_err(|error| {
@@ -50,17 +61,22 @@ pub(super) async fn call(
     let is_multipart = of_parts.is_some();
     let hash = command.choose_hash(RequestHash::of(upstream, method, target, &body), of_parts);
     let request = Request::from_parts(parts, body);
+    let (feed, reader) = StreamFeed::new();
+    let feed = accepts_stream.then_some(feed);
     // The other agents need the response even if this application is gone.
     let calling = tokio::spawn(async move {
         let result =
-            calls.call(&command, hash, |key| call_upstream(destination, &command, request, key)).await;
+            calls.call(&command, hash, feed, |key| call_upstream(destination, &command, request, key)).await;
         if !command.normalizes && (is_multipart || result.as_ref().is_ok_and(has_location)) {
             calls.request_level();
         }
         result
     });
+    if let Some((head, units)) = reader.begin().await {
+        return Ok(respond_with_stream(head, units));
+    }
     let result = calling.await.map_err(|error| Problem::unavailable(error.to_string()))?;
-    result.map(respond).map_err(|error| {
+    let response = result.map_err(|error| {
         let (kind, title) = match error {
             calls::Error::TooMany | calls::Error::TooLarge => {
                 ("call-limit", "a limit on recorded calls was exceeded")
@@ -68,7 +84,12 @@ pub(super) async fn call(
             _ => ("call-not-recorded", "the call has no record"),
         };
         Problem::new(StatusCode::BAD_GATEWAY, kind, title, format!("the call to upstream {name} {error}"))
-    })
+    })?;
+    if response.end() != StreamEnd::Complete {
+        let detail = format!("the streamed response of upstream {name} broke off");
+        return Err(Problem::new(StatusCode::BAD_GATEWAY, "upstream-failed", "the upstream failed", detail));
+    }
+    Ok(respond(response.status, response.headers, response.body.into()))
 }
 
 fn has_location(response: &RecordedResponse) -> bool {
@@ -80,13 +101,38 @@ async fn call_upstream(
     command: &CommandCalls,
     mut request: Request<Bytes>,
     key: String,
-) -> RecordedResponse {
+) -> UpstreamResponse {
     let headers = request.headers_mut();
     // Another replica's client may not support the same encodings.
     headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     if let Ok(key) = HeaderValue::try_from(key) {
         headers.entry(IDEMPOTENCY_KEY).or_insert(key);
     }
+    let limit = call_timeout(&destination).await;
+    let deadline = Instant::now() + limit;
+    let (parts, body) = match timeout_at(deadline, Box::pin(send(&destination, command, request))).await {
+        Ok(Ok(response)) => response.into_parts(),
+        Ok(Err(error)) => return recorded_problem(destination.problem(&error)).await.into(),
+        Err(_) => return recorded_problem(destination.problem(&Error::Timeout(limit))).await.into(),
+    };
+    let may_stream = command.streams(&destination.name) && !body.is_end_stream();
+    let head = if may_stream { stream_head(parts.status, &parts.headers) } else { None };
+    let mut chunks = read_chunks(destination, body, deadline, limit);
+    if let Some(head) = head {
+        return UpstreamResponse::Stream(UpstreamStream::new(head, chunks));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = chunks.next().await {
+        match chunk {
+            Ok(chunk) => body.extend_from_slice(&chunk),
+            Err(failure) => return failure.into(),
+        }
+    }
+    RecordedResponse::whole(parts.status.as_u16(), recorded_headers(&parts.headers), body.into()).into()
+}
+
+/// Waits until the upstream is configured, and returns the limit on a whole call to it.
+async fn call_timeout(destination: &Destination) -> Duration {
     let upstreams = &destination.agent.features().upstreams;
     let configured = async {
         while upstreams.timeout(&destination.name).is_none() {
@@ -97,54 +143,94 @@ async fn call_upstream(
     if !destination.agent.features().is_backtest() {
         let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
     }
-    let limit = upstreams.timeout(&destination.name).unwrap_or_default().max(CALL_TIMEOUT);
-    let problem = match timeout(limit, Box::pin(exchange(&destination, command, request))).await {
-        Ok(Ok(response)) => return response,
-        Ok(Err(problem)) => problem,
-        Err(_) => destination.problem(&Error::Timeout(limit)),
-    };
-    let (parts, body) = problem.into_response().into_parts();
-    recorded(parts.status, &parts.headers, to_bytes(body, MAX_RESPONSE_BYTES).await.unwrap_or_default())
+    upstreams.timeout(&destination.name).unwrap_or_default().max(CALL_TIMEOUT)
 }
 
-async fn exchange(
+async fn send(
     destination: &Destination,
     command: &CommandCalls,
     request: Request<Bytes>,
-) -> Result<RecordedResponse, Problem> {
+) -> Result<Response, Error> {
     // A backtest's live calls are in no history, and must not bypass its limit.
-    let response = match command.normalizes || destination.agent.features().is_backtest() {
+    match command.normalizes || destination.agent.features().is_backtest() {
         true => redirect::follow(destination, command, request).await,
         false => destination.send(request.map(Body::from)).await,
-    };
-    let (parts, body) = response.map_err(|error| destination.problem(&error))?.into_parts();
-    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| {
-        if error.is::<LengthLimitError>() {
-            let name = truncate(&destination.name);
-            let detail =
-                format!("upstream {name} sent more than the {MAX_RESPONSE_BYTES} bytes that can be recorded");
-            return Problem::new(StatusCode::BAD_GATEWAY, "call-limit", "the response is too large", detail);
-        }
-        let mut causes =
-            std::iter::successors(Some(&*error as &dyn std::error::Error), |error| error.source());
-        match causes.find_map(|cause| cause.downcast_ref::<Error>()) {
-            Some(timeout) => destination.problem(timeout),
-            None => destination.problem(&Error::Failed(format!("its response broke off: {error}"))),
-        }
-    })?;
-    Ok(recorded(parts.status, &parts.headers, body.to_bytes()))
+    }
 }
 
-fn recorded(status: StatusCode, headers: &HeaderMap, body: Bytes) -> RecordedResponse {
+/// `None` if the response cannot be recorded as a stream.
+fn stream_head(status: StatusCode, headers: &HeaderMap) -> Option<StreamHead> {
+    if !status.is_success() || headers.contains_key(header::CONTENT_ENCODING) {
+        return None;
+    }
+    let unit = Unit::of_content_type(headers.get(header::CONTENT_TYPE)?.to_str().ok()?)?;
+    let head = StreamHead { status: status.as_u16(), headers: recorded_headers(headers), unit };
+    (head.encode().len() <= MAX_HEAD_BYTES).then_some(head)
+}
+
+/// Reads a body up to its size limit and the call's `deadline`, which is `limit` after its start.
+fn read_chunks(destination: Destination, body: Body, deadline: Instant, limit: Duration) -> Chunks {
+    let body = Limited::new(body, MAX_RESPONSE_BYTES);
+    let chunks = stream::unfold((destination, body), move |(destination, mut body)| async move {
+        let frame = timeout_at(deadline, body.frame()).await;
+        let chunk = match frame.unwrap_or_else(|_| Some(Err(Error::Timeout(limit).into())))? {
+            Ok(frame) => Ok(frame.into_data().unwrap_or_default()),
+            Err(error) => {
+                tracing::warn!(upstream = destination.name, %error, "the response to a recorded call broke off");
+                Err(recorded_problem(body_problem(&destination, &error)).await)
+            }
+        };
+        Some((chunk, (destination, body)))
+    });
+    chunks.boxed()
+}
+
+fn body_problem(destination: &Destination, error: &BoxError) -> Problem {
+    if error.is::<LengthLimitError>() {
+        let name = truncate(&destination.name);
+        let detail =
+            format!("upstream {name} sent more than the {MAX_RESPONSE_BYTES} bytes that can be recorded");
+        return Problem::new(StatusCode::BAD_GATEWAY, "call-limit", "the response is too large", detail);
+    }
+    let mut causes = std::iter::successors(Some(&**error as &dyn std::error::Error), |error| error.source());
+    match causes.find_map(|cause| cause.downcast_ref::<Error>()) {
+        Some(timeout) => destination.problem(timeout),
+        None => destination.problem(&Error::Failed(format!("its response broke off: {error}"))),
+    }
+}
+
+async fn recorded_problem(problem: Problem) -> RecordedResponse {
+    let (parts, body) = problem.into_response().into_parts();
+    let body = to_bytes(body, MAX_RESPONSE_BYTES).await.unwrap_or_default();
+    RecordedResponse::whole(parts.status.as_u16(), recorded_headers(&parts.headers), body)
+}
+
+fn recorded_headers(headers: &HeaderMap) -> Vec<(String, Bytes)> {
     // A cookie is a credential. It would also stay in the client, and differ after a restore.
-    let headers =
-        headers.iter().filter(|(name, _)| ![header::CONTENT_LENGTH, header::SET_COOKIE].contains(name));
-    let headers = headers.map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
-    RecordedResponse { status: status.as_u16(), headers: headers.collect(), body }
+    let omitted = [header::CONTENT_LENGTH, header::SET_COOKIE, HeaderName::from_static(STREAM_HEADER)];
+    let headers = headers.iter().filter(|(name, _)| !omitted.contains(name));
+    headers.map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes()))).collect()
 }
 
-fn respond(RecordedResponse { status, headers, body }: RecordedResponse) -> Response {
-    let mut response = Response::new(Body::from(body));
+/// Sends each unit as one chunk. After the last unit of a broken stream, the connection is closed.
+fn respond_with_stream(StreamHead { status, mut headers, unit }: StreamHead, units: Units) -> Response {
+    headers.push((STREAM_HEADER.into(), unit.header_value().into()));
+    let chunks = stream::unfold(Some(units), |units| async move {
+        let mut units = units?;
+        match units.next().await {
+            Some(unit) => Some((Ok(unit), Some(units))),
+            None if units.is_complete() => None,
+            None => Some((abort().await, None)),
+        }
+    });
+    let mut response = respond(status, headers, Body::from_stream(chunks));
+    // The application may wait for another call between two reads, while a replay has already filled the socket.
+    response.extensions_mut().insert(WritePause(CALL_TIMEOUT));
+    response
+}
+
+fn respond(status: u16, headers: Vec<(String, Bytes)>, body: Body) -> Response {
+    let mut response = Response::new(body);
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     for (name, value) in headers {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_maybe_shared(value)) {

@@ -1,0 +1,79 @@
+//! The upstream's response, as the agent that makes a call reads it.
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+
+use crate::protocol::calls::message::RecordedResponse;
+use crate::protocol::calls::stream::{Splitter, StreamEnd, StreamHead};
+
+/// A stream's body. An error ends it, and is recorded in place of the response if no unit has arrived yet.
+pub(crate) type Chunks = BoxStream<'static, Result<Bytes, RecordedResponse>>;
+
+pub(crate) enum UpstreamResponse {
+    Whole(RecordedResponse),
+    Stream(UpstreamStream),
+}
+
+impl From<RecordedResponse> for UpstreamResponse {
+    fn from(response: RecordedResponse) -> Self {
+        Self::Whole(response)
+    }
+}
+
+impl UpstreamResponse {
+    /// Reads it to its end.
+    pub(super) async fn collect(self) -> RecordedResponse {
+        match self {
+            Self::Whole(response) => response,
+            Self::Stream(mut stream) => loop {
+                if let Progress::End(response) = stream.read().await {
+                    return response;
+                }
+            },
+        }
+    }
+}
+
+pub(crate) struct UpstreamStream {
+    pub(super) head: StreamHead,
+    chunks: Chunks,
+    body: Vec<u8>,
+    splitter: Splitter,
+}
+
+pub(super) enum Progress {
+    /// One or more complete units.
+    Units(Bytes),
+    /// The whole response. It is a stream that begins with the units so far, unless there were none.
+    End(RecordedResponse),
+}
+
+impl UpstreamStream {
+    pub(crate) fn new(head: StreamHead, chunks: Chunks) -> Self {
+        Self { splitter: Splitter::new(head.unit), head, chunks, body: Vec::new() }
+    }
+
+    /// Waits for the next units. Do not call it again after the end.
+    pub(super) async fn read(&mut self) -> Progress {
+        let start = self.splitter.consumed();
+        let end = loop {
+            match self.chunks.next().await {
+                Some(Ok(chunk)) => self.body.extend_from_slice(&chunk),
+                Some(Err(failure)) if start == 0 => return Progress::End(failure),
+                Some(Err(_)) => {
+                    // Half a line of JSON would fail in the client's parser, and hide the cause.
+                    self.body.truncate(start);
+                    break StreamEnd::Broken;
+                }
+                None => break StreamEnd::Complete,
+            }
+            while self.splitter.next_unit(&self.body).is_some() {}
+            if self.splitter.consumed() > start {
+                return Progress::Units(Bytes::copy_from_slice(&self.body[start..self.splitter.consumed()]));
+            }
+        };
+        let body = std::mem::take(&mut self.body);
+        Progress::End(RecordedResponse::of_stream(self.head.clone(), body.into(), end))
+    }
+}
