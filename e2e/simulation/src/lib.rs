@@ -32,6 +32,7 @@
 //! | 400 to 499 of every 600, and all from 1,000,000 | All three | Also with events that are poison for the receiving class |
 //! | 600 to 699 of every 1,200 | Origins, and resyncs from any pod | Each migration draws a secret, which all Ready agents of an activation must share. Another pod loads and checks a resync's snapshot first, and none serves that of an aborted one. Afterward, no agent applies a command with its old state. |
 //! | The last 1,200 of every 2,400 | Hashes and votes that are up to 25 seconds late, and paced checks | All of the above |
+//! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes | Every replica and replay gets the same lines and the same end. No incomplete stream ends without an error. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
 //!
 //! **If a seed fails, fix the product.** A check may exempt only what docs/guarantees.md states as a limit:
@@ -89,6 +90,7 @@ mod scheduler;
 mod shared_states;
 mod sharing;
 mod sharing_crashes;
+mod streams;
 mod subscriptions;
 mod upstream;
 mod workload;
@@ -97,7 +99,8 @@ mod world;
 pub use divergence::STATE_LOSSES;
 pub use handover_crashes::HANDOVER_CRASHES;
 pub use scenario::{
-    COMBINED_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LATE_SEEDS, SHARING_SEEDS, SUBSCRIPTION_SEEDS,
+    COMBINED_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LATE_SEEDS, SHARING_SEEDS, STREAM_SEEDS,
+    SUBSCRIPTION_SEEDS,
 };
 pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;

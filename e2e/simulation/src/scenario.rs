@@ -12,7 +12,7 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
     CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
-    PACING_LEVEL, RECORDING_LEVEL, RESYNC_LEVEL, SCRIPTS_LEVEL, Settings,
+    PACING_LEVEL, RECORDING_LEVEL, RESYNC_LEVEL, SCRIPTS_LEVEL, STREAMED_CALLS_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -35,6 +35,8 @@ pub const SHARING_SEEDS: Range<u64> = 600..700;
 pub(crate) const SHARING_PERIOD: u64 = 1200;
 /// The first seeds whose hashes arrive late. The pattern repeats from the end of the range.
 pub const LATE_SEEDS: Range<u64> = SHARING_PERIOD..2 * SHARING_PERIOD;
+/// The first seeds whose calls are streamed. Half of them have keys. They repeat with [`LATE_SEEDS`].
+pub const STREAM_SEEDS: Range<u64> = 1350..1450;
 /// The first seeds in which applications fail acknowledged writes. The pattern repeats after `FAILED_WRITE_PERIOD` seeds.
 pub const FAILED_WRITE_SEEDS: Range<u64> = 2400..2500;
 pub(crate) const FAILED_WRITE_PERIOD: u64 = 4800;
@@ -150,6 +152,8 @@ pub(crate) struct Scenario {
     pub(crate) shares_first_start: bool,
     /// The log is at [`PACING_LEVEL`], so hashes arrive late and slow checks are spaced.
     pub(crate) has_late_hashes: bool,
+    /// The log is at [`STREAMED_CALLS_LEVEL`], and one call of each command is streamed.
+    pub(crate) has_streams: bool,
     /// Applications of the class [`ROLLING`] fail acknowledged writes, and there are no random faults.
     pub(crate) fails_writes: bool,
 }
@@ -201,6 +205,7 @@ impl Scenario {
             shares_state: false,
             shares_first_start: false,
             has_late_hashes: false,
+            has_streams: false,
             fails_writes: false,
         }
     }
@@ -299,6 +304,14 @@ impl Scenario {
         class.has_state_check = rng.u8(..4) == 0;
     }
 
+    pub(crate) fn add_streams(&mut self) {
+        self.has_streams = true;
+        self.crash_rate = self.crash_rate.max(0.002);
+        for class in &mut self.classes {
+            class.makes_calls = true;
+        }
+    }
+
     /// Whether the class's sidecars read and append the notes of handovers.
     pub(crate) fn has_revisions(&self, class: ClassId) -> bool {
         self.hands_over(class) || self.shares_state && class == ROLLING
@@ -328,6 +341,7 @@ impl Scenario {
             settings.final_statuses.extend(self.fails_writes.then_some(FAILED_WRITE));
             settings.digest_generation = class.digest_generation;
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
+            settings.extensions.streamed.extend(self.has_streams.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id) && !self.are_handovers_off;
             settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
             if let Some(concurrency) = &mut settings.extensions.concurrency {
@@ -345,6 +359,7 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
+                _ if self.has_streams => STREAMED_CALLS_LEVEL,
                 _ if self.has_late_hashes => PACING_LEVEL,
                 _ if self.shares_state => RESYNC_LEVEL,
                 _ if self.key_upgrade == KeyUpgrade::Done => SCRIPTS_LEVEL,

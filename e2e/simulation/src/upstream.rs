@@ -1,5 +1,6 @@
 //! A model that answers at random. It checks that every replica and replay gets one answer for each call.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use decree_wire::position::Position;
 
 use crate::process::Process;
 use crate::scenario::{ClassId, ROLLING, UPSTREAM};
+use crate::streams;
 use crate::world::{Attempt, CallId, World};
 
 /// The request that fails during an outage. The others show that a retry does not repeat what has succeeded.
@@ -16,7 +18,7 @@ const FRAGILE: &str = "b";
 /// Makes the calls of the command at `position`: none, or two different ones in parallel and the first one again.
 /// Returns `false` if the upstream was down.
 pub(crate) async fn consult(
-    process: &Process,
+    process: &Arc<Process>,
     upstreams: &RecordedUpstreams,
     class: ClassId,
     position: Position,
@@ -33,7 +35,7 @@ fn is_contested(world: &World, call: CallId) -> bool {
     class == ROLLING && world.releases.replays_of(position).any(Attempt::changes_rules)
 }
 
-async fn call(process: &Process, upstreams: &RecordedUpstreams, id: CallId, request: &str) -> bool {
+async fn call(process: &Arc<Process>, upstreams: &RecordedUpstreams, id: CallId, request: &str) -> bool {
     let upstream = async {
         let (status, answer, millis) = {
             let mut world = process.world.lock();
@@ -60,7 +62,24 @@ async fn call(process: &Process, upstreams: &RecordedUpstreams, id: CallId, requ
             .await
     };
     let prompt = format!("{request} {}", id.3);
-    let response = upstreams.call(id.1, UPSTREAM, prompt.as_bytes(), upstream).await;
+    let is_streamed = request == FRAGILE && process.world.lock().scenario.has_streams;
+    let response = if is_streamed {
+        let upstream = async {
+            match upstream.await {
+                (200, _) => Ok(streams::start(process)),
+                (status, _) => Err(status),
+            }
+        };
+        let mut lines = Vec::new();
+        let status =
+            upstreams.stream(id.1, UPSTREAM, prompt.as_bytes(), upstream, |line| lines.push(line)).await;
+        if let Ok(status) = status {
+            streams::check(&mut process.world.lock(), &lines, status == 200);
+        }
+        status.map(|status| (status, lines.concat().into()))
+    } else {
+        upstreams.call(id.1, UPSTREAM, prompt.as_bytes(), upstream).await
+    };
     let mut world = process.world.lock();
     match response {
         Ok((500.., _)) => return false,

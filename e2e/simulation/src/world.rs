@@ -17,8 +17,8 @@ use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
     COMBINED_SEEDS, ClassId, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS, KeyUpgrade, LATE_SEEDS,
-    ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS,
-    Scenario,
+    ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_PERIOD,
+    SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
 
@@ -44,6 +44,16 @@ impl Report {
 
 /// A recorded call: its class, its command, its number within that, and the rules that worded its request.
 pub(crate) type CallId = (ClassId, Position, u8, u64);
+
+/// A stream that the model has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StreamRecord {
+    pub(crate) lines: usize,
+    /// The model fails after those lines.
+    pub(crate) breaks: bool,
+    /// How many lines the first application got, and whether they ended without an error.
+    pub(crate) received: Option<(usize, bool)>,
+}
 
 /// A `Begin` note, which may have been void.
 #[derive(Clone, Debug)]
@@ -152,6 +162,7 @@ pub(crate) struct World {
     pub(crate) last_subscription_entry: Duration,
     /// The first response that any application got to each of a command's calls.
     pub(crate) answers: BTreeMap<CallId, Bytes>,
+    pub(crate) streams: Vec<StreamRecord>,
     pub(crate) upstream_outage_end: Duration,
     /// How many of each command's calls met an outage.
     pub(crate) failed_calls: BTreeMap<(ClassId, Position), u32>,
@@ -189,6 +200,9 @@ impl World {
             scenario.add_failed_writes(&mut rng, seed);
         }
         scenario.has_late_hashes = LATE_SEEDS.contains(&(seed % LATE_SEEDS.end));
+        if STREAM_SEEDS.contains(&(seed % LATE_SEEDS.end)) {
+            scenario.add_streams();
+        }
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),
@@ -208,6 +222,7 @@ impl World {
             releases: Releases { revisions: vec![Revision::default()], ..Releases::default() },
             shared: SharedStates::default(),
             answers: BTreeMap::new(),
+            streams: Vec::new(),
             upstream_outage_end: Duration::ZERO,
             failed_calls: BTreeMap::new(),
             accidental_aborts: BTreeSet::new(),

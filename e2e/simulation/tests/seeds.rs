@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use decree_simulation::{
     COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, Report, SHARING_CRASHES,
-    SHARING_SEEDS, STATE_LOSSES, SUBSCRIPTION_SEEDS, run, run_all,
+    SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -39,6 +39,22 @@ fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
         ("aborted responses", 1),
         ("events emitted", 100),
         ("handovers between running pods", 5),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+fn seeds_with_streams_give_every_replica_the_same_lines_and_the_same_end() {
+    let middle = STREAM_SEEDS.start.midpoint(STREAM_SEEDS.end);
+    let report = run_without_failure(middle - 10..middle + 10);
+    for (what, least) in [
+        ("complete streams", 100),
+        ("streams broken by the upstream", 5),
+        ("crashes in a stream", 1),
+        ("streams broken by a lost caller", 5),
+        ("overlapping deliveries", 10),
+        ("snapshots stored", 5),
     ] {
         assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
     }
@@ -257,6 +273,7 @@ fn a_seed_replays_exactly() {
         .chain(COMBINED_SEEDS.take(1))
         .chain(SHARING_SEEDS.take(2))
         .chain(LATE_SEEDS.take(2))
+        .chain(STREAM_SEEDS.take(2))
         .chain(FAILED_WRITE_SEEDS.take(1))
     {
         assert_eq!(run(seed), run(seed), "seed {seed}");
