@@ -108,6 +108,17 @@ spec:
                             hook. See docs/how-to/deterministic.md.
                           nullable: true
                           properties:
+                            allowDirect:
+                              description: |-
+                                Up to 32 addresses, as `HOST:PORT`, that commands may call directly without the warning `DirectCall`. Every replica
+                                and every replay makes such a call, so list only those that change nothing, such as a credential endpoint. See
+                                docs/how-to/direct-calls.md.
+                              items:
+                                maxLength: 261
+                                pattern: ^([-_.a-zA-Z0-9]+|\[[:.a-fA-F0-9]+\]):[0-9]{1,5}$
+                                type: string
+                              maxItems: 32
+                              type: array
                             detached:
                               description: |-
                                 From generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
@@ -2741,6 +2752,18 @@ spec:
                       required:
                       - secret
                       type: object
+                    matchUrl:
+                      description: |-
+                        A URL prefix, such as `https://api.openai.com/v1`, with the scheme, host and port of `url`. The hook sends a
+                        command's calls under it to this upstream, so the application keeps its URLs. The rest of the path is appended to
+                        `url`. Needs `record`, and `app.deterministic` with generator 7. The prefix is recorded in the log, so it must not
+                        hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#keep-the-applications-urls.
+                      maxLength: 512
+                      nullable: true
+                      type: string
+                      x-kubernetes-validations:
+                      - message: upstreams[].matchUrl must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query
+                        rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
                     name:
                       description: A DNS label that names the upstream in paths and metrics.
                       maxLength: 63
@@ -2788,6 +2811,12 @@ spec:
                       - region
                       - service
                       type: object
+                    stream:
+                      description: |-
+                        Records server-sent events and JSON lines as they arrive, so that the application can pass them on before the
+                        response ends. Needs `record`. Changes are recorded in the log and apply from that position. Default: false. See
+                        docs/how-to/streams.md.
+                      type: boolean
                     timeout:
                       description: |-
                         Time limit for the response headers, and for each pause in the response body. Exceeding it counts as a
@@ -2854,6 +2883,11 @@ spec:
                   - name
                   - url
                   type: object
+                  x-kubernetes-validations:
+                  - message: 'upstreams[].matchUrl requires record: true'
+                    rule: '!has(self.matchUrl) || (has(self.record) && self.record)'
+                  - message: 'upstreams[].stream requires record: true'
+                    rule: '!has(self.stream) || !self.stream || (has(self.record) && self.record)'
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:
