@@ -45,14 +45,11 @@ pub use error::Error;
 use linger::Linger;
 pub(crate) use own_commands::OwnCommands;
 use pending::PendingCommands;
-use queue::Queue;
+pub use queue::MAX_PENDING;
+use queue::{Queue, RESERVED_PENDING};
 pub(crate) use rate_limit::RateLimit;
 pub(crate) use write_gate::WriteGate;
 
-/// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
-pub const MAX_PENDING: usize = 512;
-/// Further pending proposals, only for idle keys and for requests that bypass the queue.
-const RESERVED_PENDING: usize = 64;
 /// Maximum number of pending proposals that are being enriched, so that slow upstreams leave room for others.
 const MAX_ENRICHING: usize = MAX_PENDING / 2;
 /// Maximum payload size, unless the class sets `replicate.maxBodySize`.

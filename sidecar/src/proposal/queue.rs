@@ -28,6 +28,10 @@ mod policy;
 
 use policy::{Capacity, Ending, Id, Policy, Request, Shed, TARGET_DELAY, Verdict};
 
+/// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
+pub const MAX_PENDING: usize = 512;
+/// Further pending proposals, only for requests that need not wait in the queue.
+pub(super) const RESERVED_PENDING: usize = 64;
 /// Interval between dispatches while nothing else happens, because a window grows with the wait.
 const DISPATCH_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -103,7 +107,7 @@ impl Queue {
         }))
     }
 
-    /// Takes a slot or a place in the queue. If the agent `is_full`, only an idle key is accepted.
+    /// Takes a slot or a place in the queue. If the agent `is_full`, only a request that need not wait is accepted.
     pub(super) fn join(
         &self,
         command: &Command,
@@ -119,12 +123,19 @@ impl Queue {
         state.batch = if has_batches { self.0.max_batch } else { 1 };
         let capacity = self.capacity(&state);
         let now = Instant::now().into_std();
-        if is_full && !state.policy.admits_idle_key(key, capacity, now) {
+        if is_full && !state.policy.admits_when_full(key, capacity, now) {
             state.policy.record_overflow(capacity, now);
             return Err(self.refuse(Refusal::Full));
         }
         let request = Request { key, limit: deadline.into_std() - now, has_default_wait, is_enriched };
         let id = state.policy.arrive(request, capacity, now);
+        // Otherwise one key's waiting requests would limit all other keys to the reserve.
+        if is_full
+            && let Some(displaced) = state.policy.displace(MAX_PENDING + RESERVED_PENDING / 2)
+            && let Some(waiter) = state.waiters.remove(&displaced)
+        {
+            let _ = waiter.send(Verdict::Displaced);
+        }
         let mut verdict = None;
         if state.policy.is_waiting(id) {
             let (sender, receiver) = oneshot::channel();
@@ -245,6 +256,7 @@ impl Ticket {
                         queue.0.metrics.record_wait(started.elapsed());
                         return Ok(());
                     }
+                    Verdict::Displaced => break Refusal::Full,
                     Verdict::Shed(Shed::Deadline) => break Refusal::Deadline,
                     Verdict::Shed(Shed::ClientsLeaving) => break Refusal::ClientsLeaving,
                 },

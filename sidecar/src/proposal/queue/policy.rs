@@ -75,6 +75,8 @@ pub(super) struct Request<K> {
 pub(super) enum Verdict {
     Admit,
     Shed(Shed),
+    /// A request that need not wait has taken its place.
+    Displaced,
 }
 
 /// How a client's wait ended.
@@ -169,9 +171,21 @@ impl<K: Copy + Eq + Hash> Policy<K> {
         id
     }
 
-    /// Whether the key has nothing outstanding, and its next request would not have to wait.
-    pub(super) fn admits_idle_key(&self, key: Option<K>, capacity: Capacity, now: Instant) -> bool {
-        !self.keys.contains_key(&key) && self.first_stage(key, false, capacity, now) != Stage::Waiting
+    /// Whether a request may enter a full queue, because it would not have to wait. Without a key, it must also be alone.
+    pub(super) fn admits_when_full(&self, key: Option<K>, capacity: Capacity, now: Instant) -> bool {
+        (key.is_some() || !self.keys.contains_key(&key))
+            && self.first_stage(key, false, capacity, now) != Stage::Waiting
+    }
+
+    /// If there are more than `limit` requests, removes the newest waiting one of the key that has the most.
+    pub(super) fn displace(&mut self, limit: usize) -> Option<Id> {
+        if self.entries.len() <= limit {
+            return None;
+        }
+        let waiting = |id: &Id| self.keys.get(&self.entries[id].request.key).map_or(0, |usage| usage.waiting);
+        let id = self.queue.iter().copied().max_by_key(waiting)?;
+        self.remove(id);
+        Some(id)
     }
 
     /// Gives the free slots to the oldest requests that can use them. A shed request is removed.

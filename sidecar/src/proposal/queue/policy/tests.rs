@@ -4,6 +4,8 @@ mod model;
 
 use model::{Client, Model, Report};
 
+use super::*;
+
 /// Clients that arrive at `rate` a second, spread over `pods`.
 fn steady(rate: u64, seconds: u64, pods: usize) -> impl Iterator<Item = Client> {
     (0..rate * seconds).map(move |n| Client {
@@ -182,6 +184,28 @@ fn an_idle_key_is_served_at_once_beside_overloaded_ones() {
         let report = model.run(flood.chain(others(Some(patience))));
         assert!(report.warned && report.failed.iter().all(|client| client.key < Some(100)), "{hot_keys}");
     }
+}
+
+#[test]
+fn requests_that_need_not_wait_displace_the_newest_ones_of_the_fullest_key() {
+    let capacity = Capacity { delivery: Duration::from_secs(1), batch: 1, concurrency: 8, is_working: true };
+    let now = Instant::now();
+    let mut policy = Policy::default();
+    let arrive = |policy: &mut Policy<u64>, key| {
+        let request =
+            Request { key: Some(key), limit: Duration::MAX, has_default_wait: true, is_enriched: false };
+        policy.arrive(request, capacity, now)
+    };
+    let hot: Vec<_> = (0..8).map(|_| arrive(&mut policy, 0)).collect();
+    let warm: Vec<_> = (0..3).map(|_| arrive(&mut policy, 1)).collect();
+    assert_eq!(policy.displace(11), None);
+    for (key, displaced) in [(2, hot[7]), (2, hot[6]), (3, hot[5])] {
+        assert!(policy.admits_when_full(Some(key), capacity, now));
+        arrive(&mut policy, key);
+        assert_eq!(policy.displace(11), Some(displaced));
+    }
+    assert!(policy.is_waiting(warm[2]));
+    assert!((0..3).all(|key| !policy.admits_when_full(Some(key), capacity, now)));
 }
 
 #[test]

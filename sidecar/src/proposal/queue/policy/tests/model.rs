@@ -154,7 +154,7 @@ impl Run<'_> {
         let due = self.future.partition_point(|client| client.start <= self.time);
         for client in Vec::from_iter(self.future.drain(..due)) {
             let pod = &mut self.pods[client.pod];
-            if pod.waiting() >= MAX_WAITING && !pod.admits_idle_key(client.key, capacity, now) {
+            if pod.waiting() >= MAX_WAITING && !pod.admits_when_full(client.key, capacity, now) {
                 pod.record_overflow(capacity, now);
                 self.fail(client);
                 continue;
