@@ -7,7 +7,7 @@ const http = require('node:http');
 const { after, before, test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { Units } = require('../src/streams.cjs');
-const { Replica, TOKEN, commandHeader } = require('./support/replica.cjs');
+const { Replica, TIMEOUT_MS, TOKEN, commandHeader } = require('./support/replica.cjs');
 const { listen } = require('./support/sidecar.cjs');
 
 const events = (...values) => values.map((value) => `data: ${JSON.stringify(value)}\n\n`);
@@ -105,7 +105,7 @@ test('each read returns one event or line', async () => {
   assert.deepEqual(reads, ['https://api.test/a', ...STREAMS.a, 'https://api.test/lines', ...STREAMS.lines]);
 });
 
-test('a unit arrives before the stream ends', async () => {
+test('a unit arrives before the stream ends, and cancelling closes the connection', { timeout: TIMEOUT_MS }, async () => {
   const closed = once(signals, 'close');
   const unit = await command('live', async ({ shared }) => {
     for await (const unit of (await fetch('https://api.test/a/open')).body) return shared.text(unit);
@@ -213,7 +213,7 @@ test('a reader that stops early holds back no later result', async () => {
   assert.deepEqual(results, [true, true, 'AbortError', 'AbortError', false]);
 });
 
-test('a handler lasts while it waits for a unit, although nothing awaits its reader', async () => {
+test('a handler lasts while it waits for a unit, although nothing awaits its reader', { timeout: TIMEOUT_MS }, async () => {
   const running = async () => {
     const { headers } = await replica.send({ path: '/.decree/hook', headers: { 'decree-hook': `${TOKEN} probe` } });
     return headers['decree-hook-running'];
