@@ -54,7 +54,7 @@ impl Scope {
             let fields = found.iter().map(|(.., field)| *field).collect::<Vec<_>>().join(" and ");
             let instead = format!("for class {class}, so set its {fields} in the manifest instead.");
             return if is_command_line {
-                format!("  This run cannot take `{}` {instead}", line.trim())
+                format!("  `{}`. But this run cannot take that {instead}", line.trim())
             } else {
                 format!("{line}\nThis run cannot take {flag} {instead}")
             };
@@ -123,8 +123,8 @@ mod tests {
         assert_eq!(scope.adapt_line("a", "  --first-pod"), "  --class a --first-pod");
         assert_eq!(
             scope.adapt_line("b", "  --state-check-ignore /a"),
-            "  This run cannot take `--state-check-ignore /a` for class b, so set its app.stateCheckIgnore in the \
-             manifest instead."
+            "  `--state-check-ignore /a`. But this run cannot take that for class b, so set its \
+             app.stateCheckIgnore in the manifest instead."
         );
         assert!(scope.adapt_line("a", "  --replicate 'GET /a' --reset").contains("set its replicate.rules"));
 

@@ -84,11 +84,12 @@ fn explain(call: &DirectCall, url: Option<&str>, can_route: bool) -> String {
             let prefix = url.and_then(|url| url.parse::<Prefix>().ok());
             match prefix.filter(|prefix| can_route && Some(prefix.origin()) == origin.as_deref()) {
                 Some(prefix) => format!(
-                    "{cause} Otherwise pass --record {name} and {}. Or keep its URL: add matchUrl to the upstream, or {}",
+                    "{cause} Otherwise either {}, with --record {name}, or let it keep its URL. For that, add matchUrl to \
+                     the upstream, or {}",
                     edit(name),
                     record(&prefix.to_string())
                 ),
-                None => format!("{cause} Otherwise pass --record {name} and {}.", edit(name)),
+                None => format!("{cause} Otherwise {}, with --record {name}.", edit(name)),
             }
         }
         (Kind::Http, Some(origin)) if can_route => {

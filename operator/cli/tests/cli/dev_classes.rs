@@ -95,7 +95,7 @@ fn the_corrected_command_runs_although_two_classes_need_a_flag() {
     session.write("POST", "/orders/a", "a", "").unwrap();
     session.settled().unwrap();
     wait_output(&session, "  --class credit --state-in-dir");
-    wait_output(&session, "cannot take `--state-in-dir` for class audit, so set its snapshot.volume");
+    wait_output(&session, "cannot take that for class audit, so set its snapshot.volume");
     assert!(session.interrupt().unwrap());
     assert!(start_corrected(directory.path(), &session).interrupt().unwrap());
 }

@@ -139,7 +139,7 @@ impl Reports {
 
     /// Makes the flags in `advice` apply to the class that is compared.
     pub(super) fn for_class(&self, advice: &str) -> String {
-        class_flags::adapt(&self.class, advice)
+        class_flags::adapt(&self.class, advice.trim_end())
     }
 
     /// Points to the class's direct calls, if it makes any.
