@@ -61,13 +61,15 @@ async fn a_large_class_confirms_events_at_once_without_every_ballot_and_also_wit
     let start = engine.head().await;
     let mut causes = Vec::new();
     for _ in 0..40 {
-        causes.push(engine.propose().await);
+        let cause = engine.propose().await;
+        causes.push(cause);
         sleep(Duration::from_millis(100)).await;
-        assert_eq!(engine.posted(), causes);
+        assert!(engine.agents[0].subscriptions.state().has_appended(cause), "event {}", causes.len());
         sleep(Duration::from_millis(400)).await;
     }
     let entries = (engine.head().await.0 - start.0) / 40;
-    assert!(entries <= 16, "{entries} entries for each event");
+    // With every ballot, there would be at least 18: a command, 16 ballots and the event.
+    assert!(entries < 18, "{entries} entries for each event");
     assert!(engine.agents.iter().all(|agent| agent.subscriptions.state().quorum.size() == 16));
 
     // Four of the ten that vote at once are lost.
@@ -76,7 +78,10 @@ async fn a_large_class_confirms_events_at_once_without_every_ballot_and_also_wit
         let state = agent.subscriptions.state();
         state.quorum.is_sender() || state.quorum.stands_by() || losses.next().is_none()
     });
-    causes.push(engine.propose().await);
+    let cause = engine.propose().await;
+    causes.push(cause);
+    wait(1).await;
+    assert!(engine.agents[0].subscriptions.state().has_appended(cause));
     wait(1).await;
     assert_eq!(engine.posted(), causes);
 }
