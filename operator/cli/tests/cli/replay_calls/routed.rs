@@ -66,7 +66,7 @@ fn replay(directory: &Path, model: &Model, flags: &[&str], prompt: &str) -> Valu
 }
 
 #[test]
-#[ignore = "needs Python: cargo verify"]
+#[ignore = "needs Python: cargo verify --full"]
 fn every_replay_routes_what_the_original_did_after_the_setting_is_removed() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
@@ -85,6 +85,7 @@ fn every_replay_routes_what_the_original_did_after_the_setting_is_removed() {
 
     let session = start_assistant(directory, &model, &unrouted);
     assert_answers(&session, &["old a", "old b"]);
+    assert!(session.agents().unwrap()[0].status().unwrap()["snapshots"]["restored"].is_number());
     assert_succeeds(directory, &["export", "-o=chat.decree", "--state-dir=state"]);
     assert_eq!(model.take_calls(), [""; 0]);
     session.write("POST", "/ask", "c", "c").unwrap();
@@ -102,7 +103,7 @@ fn every_replay_routes_what_the_original_did_after_the_setting_is_removed() {
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn a_stand_in_gets_the_calls_and_a_run_from_an_export_makes_none_unasked() {
+fn a_stand_in_gets_the_calls_and_a_run_from_an_export_lacks_the_real_url() {
     let [original, imported] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [model, stand_in] = [(); 2].map(|()| Model::start());
     let record = format!("--record={}", model.url("/v1"));
@@ -117,7 +118,9 @@ fn a_stand_in_gets_the_calls_and_a_run_from_an_export_makes_none_unasked() {
     let from = format!("--from={}", original.path().join("chat.decree").display());
     let session = start_assistant(imported.path(), &model, &[&from]);
     assert_answers(&session, &["old a"]);
-    assert_eq!(session.write("POST", "/ask", "b", "b").unwrap().0, 502);
+    let configuration = std::fs::read(imported.path().join("state/agent-0/config/document.json")).unwrap();
+    let configuration: Value = serde_json::from_slice(&configuration).unwrap();
+    assert_eq!(configuration["upstreams"][0]["url"], "http://127.0.0.1:9");
     assert_eq!(stand_in.take_calls(), ["/other/chat old a"]);
     assert_eq!(model.take_calls(), [""; 0]);
 }
