@@ -58,10 +58,20 @@ fn a_direct_call_is_reported_until_its_address_is_accepted() -> Result<()> {
         );
         ensure!(!message.contains("private"), "{message}");
 
+        let agents = namespace.wait_agents(ENGINE, PODS, TIMEOUT)?;
+        for agent in &agents {
+            namespace.wait_event(&agent.pod, "allowDirect", TIMEOUT)?;
+        }
+
         let path = "/spec/agents/0/app/deterministic/allowDirect";
         let patch = json!([{"op": "add", "path": path, "value": [SERVICES]}]).to_string();
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch])?;
         namespace.wait("DirectCall to clear", TIMEOUT, || {
+            // Each pod gets the new configuration at another time.
+            for agent in &agents {
+                let problems = agent.status()?["troubles"].to_string();
+                ensure!(!problems.contains("DirectCall"), "{}: {problems}", agent.pod);
+            }
             let conditions = namespace.get_json("decisionengine", ENGINE)?["status"]["conditions"].take();
             let all = conditions.as_array().context("find the conditions")?;
             ensure!(all.iter().all(|condition| condition["reason"] != "DirectCall"), "{conditions}");
@@ -71,12 +81,12 @@ fn a_direct_call_is_reported_until_its_address_is_accepted() -> Result<()> {
         // Only the accepted address is exempt.
         notify("accepted", SERVICES)?;
         notify("other", &pod_address)?;
-        let message = namespace.wait("a report of the other address", TIMEOUT, || {
+        namespace.wait("a report of only the other address", TIMEOUT, || {
             let condition = namespace.wait_engine_reason(ENGINE, "DirectCall", TIMEOUT)?;
-            Ok(message_of(&condition).contains(&pod_address).then(|| message_of(&condition).to_owned()))
-        })?;
-        ensure!(!message.contains(SERVICES), "{message}");
-        Ok(())
+            let message = message_of(&condition);
+            ensure!(message.contains(&pod_address) && !message.contains(SERVICES), "{message}");
+            Ok(Some(()))
+        })
     })
 }
 
@@ -139,7 +149,10 @@ impl Deployment for Pods<'_> {
 
     fn states(&self) -> Result<Vec<Value>> {
         let agents = self.agents()?;
-        let states = agents.iter().map(|agent| agent.read_after_barrier("/state")).collect::<Result<_>>()?;
+        let read = |agent: &Agent| {
+            self.namespace.wait("the state", TIMEOUT, || agent.read_after_barrier("/state").map(Some))
+        };
+        let states = agents.iter().map(read).collect::<Result<_>>()?;
         self.namespace.wait_equal_digests(&agents, TIMEOUT)?;
         self.namespace.wait("no problem", TIMEOUT, || {
             for agent in &agents {
