@@ -6,8 +6,6 @@ its own code for that module only then, because every Python process in the cont
 
 from __future__ import annotations
 
-import os
-
 TYPE_CHECKING = False  # Importing `typing` would double the time that the hook takes to load.
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -125,7 +123,3 @@ def install(directory: str, report: Callable[[str], None]) -> None:
     context.process.token = token
     report("")
     imports.watch(PATCHES, UNCOVERED, fail)
-    if "DECREE_REPORT_WRITES" in os.environ:
-        from . import written
-
-        written.watch()

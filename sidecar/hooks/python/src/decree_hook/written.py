@@ -1,12 +1,14 @@
 """Tells `decree dev` which files commands write, so that it can warn of one that all copies share.
 
-An audit hook sees every way of opening a file. It slows the whole process a little, so a cluster does not install it.
+An audit hook sees every way of opening a file. It slows the whole process, most of all its imports, so it is installed
+at the first command, and never on a cluster.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+from functools import cache
 
 from . import files
 from .context import current_command
@@ -25,8 +27,11 @@ _IGNORED_WRITERS = ("decree_hook.databases.", "logging.", "loguru.", "structlog.
 _listed: set[str] = set()
 
 
+@cache
 def watch() -> None:
-    sys.addaudithook(_on_event)
+    """Starts listing, if `decree dev` asks for it. Only the first call has an effect."""
+    if "DECREE_REPORT_WRITES" in os.environ:
+        sys.addaudithook(_on_event)
 
 
 def _on_event(event: str, args: tuple[Any, ...]) -> None:

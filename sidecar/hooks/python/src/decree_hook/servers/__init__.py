@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from hmac import compare_digest
 
-from .. import identity
+from .. import identity, written
 from ..capabilities import BY_GENERATOR
 from ..context import Request, Scope, current, process
 from ..generator import Entropy
@@ -153,6 +153,7 @@ def _start(delivery: _Delivery, handler: Handler | None) -> Request:
     else:
         request.supersede_previous()
     note_command(request)
+    written.watch()
     return request
 
 
