@@ -2,7 +2,8 @@
 
 Given tools, it calls `book` for each word of a user's message, all at once. Otherwise it answers at random.
 It prints the first message of each call, and each streamed answer after its last token.
-While the file `pause-calls` exists, it responds to no call. `pause-streams` holds an answer after its first token.
+While the file `pause-calls` exists, it responds to no call. `pause-streams` holds an answer after its first token,
+and `break-streams` closes its connection there.
 """
 
 import json
@@ -39,6 +40,8 @@ def tokens(answer: str) -> Iterator[str]:
     for token in re.findall(r" ?\S+", answer):
         yield token
         pause("pause-streams")
+        if os.path.exists("break-streams"):
+            raise ConnectionAbortedError("the file break-streams exists")
         time.sleep(TOKEN_INTERVAL)
     if answer:
         log("answer", answer)

@@ -2,7 +2,15 @@
 import process from 'node:process';
 
 import { openai } from '@ai-sdk/openai';
-import { generateId, generateText, stepCountIs, streamText, tool } from 'ai';
+import {
+  createUIMessageStream,
+  generateId,
+  generateText,
+  pipeUIMessageStreamToResponse,
+  stepCountIs,
+  streamText,
+  tool,
+} from 'ai';
 import express from 'express';
 import { z } from 'zod';
 
@@ -23,14 +31,16 @@ express()
     history.set(request.params.name, [...messages, ...result.response.messages]);
     response.json({ answer: result.text });
   })
-  .post('/chat/:name/stream', (request, response) => {
+  .post('/chat/:name/stream', async (request, response) => {
     const messages = (history.get(request.params.name) ?? []).concat({ role: 'user', content: request.body.message });
     const result = streamText({
       ...agent,
       messages,
       onFinish: (event) => void history.set(request.params.name, [...messages, ...event.response.messages]),
     });
-    result.pipeUIMessageStreamToResponse(response);
+    // If the model's stream breaks, `merge` sends an error event.
+    const stream = createUIMessageStream({ execute: ({ writer }) => writer.merge(result.toUIMessageStream()) });
+    await pipeUIMessageStreamToResponse({ response, stream });
   })
   .get('/state', (_, response) => response.json(Object.fromEntries(history)))
   .post('/restore', (request, response) => {

@@ -15,7 +15,8 @@ use crate::applications::{problems, restore_second_agent, state_hashes};
 
 const ONE_FLAG: &str = "Record a model with one flag";
 
-/// Takes an agent through parallel tools, a replay, a restart, a snapshot restore, and a restart from the snapshot.
+/// Takes an agent through parallel tools, a broken stream, a replay, a restart, a snapshot restore, and a restart from
+/// the snapshot.
 fn check_agent(recipes: &Recipes, heading: &str) -> Result<()> {
     const TURNS_PER_ROUND: usize = 3;
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
@@ -28,6 +29,9 @@ fn check_agent(recipes: &Recipes, heading: &str) -> Result<()> {
         ensure!(previous.is_none_or(|previous| previous == hashes), "the restart changed the state");
         answers.push(chat::stream(&session, &model, "/chat/ann/stream", &format!("{round}-1"))?);
         answers.push(chat::ask(&session.url, "/chat/ann", &format!("{round}-2"), CITIES)?);
+        if round == 1 {
+            chat::break_stream(&session, &model, "/chat/bob/stream", "broken")?;
+        }
         if round == 2 {
             restore_second_agent(&session)?;
         }
@@ -48,7 +52,8 @@ fn check_agent(recipes: &Recipes, heading: &str) -> Result<()> {
         ensure!(session.interrupt()?, "the run failed");
         wait_output(&session, "replay check passed")?;
         ensure_no_finding(&session)?;
-        ensure!(model.calls()? == 2 * turns, "{} model calls for {turns} turns", model.calls()?);
+        // The broken turn made one call.
+        ensure!(model.calls()? == 2 * turns + 1, "{} model calls for {turns} turns", model.calls()?);
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! The agents' client, for whole and for streamed answers.
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::client::{self, Client, Request};
 use serde_json::{Value, json};
 
@@ -38,20 +38,8 @@ pub(super) fn ask(url: &str, path: &str, id: &str, message: &str) -> Result<Stri
 pub(super) fn stream(session: &Session, model: &Model<'_>, path: &str, id: &str) -> Result<String> {
     let earlier = model.answers()?.len();
     let pause = model.pause_streams()?;
-    let http = client::http(&session.url, TIMEOUT);
-    let response = until("a ready agent", || {
-        let request = http.post(format!("{}{path}", session.url)).header("Idempotency-Key", id);
-        let response = request.header("Prefer", "wait=120").send_json(json!({"message": CITIES}))?;
-        Ok((response.status() != 503).then_some(response))
-    })?;
-    ensure!(response.status() == 200, "{response:?}");
-    let mut lines = BufReader::new(response.into_body().into_reader()).lines();
-
-    let mut answer = String::new();
-    while answer.is_empty() {
-        let line = lines.next().context("the stream has no token")?.context("wait for the first token")?;
-        answer.extend(token(&line));
-    }
+    let mut lines = open(session, path, id, CITIES)?;
+    let mut answer = first_token(&mut lines)?;
     ensure!(model.answers()?.len() == earlier, "the model finished before its first token arrived");
     drop(pause);
     for line in lines {
@@ -60,6 +48,51 @@ pub(super) fn stream(session: &Session, model: &Model<'_>, path: &str, id: &str)
     let sent = model.answers()?.into_iter().nth(earlier).context("the model has not finished")?;
     ensure!(answer == sent, "the model sent {sent:?}, but the client received {answer:?}");
     Ok(answer)
+}
+
+/// Breaks the model's answer once its first token has arrived here, and checks that the client can tell. It takes one
+/// model call and no tool.
+pub(super) fn break_stream(session: &Session, model: &Model<'_>, path: &str, id: &str) -> Result<()> {
+    let pause = model.pause_streams()?;
+    let mut lines = open(session, path, id, " ")?;
+    first_token(&mut lines)?;
+    let _broken = model.break_streams()?;
+    drop(pause);
+    for line in lines {
+        match line {
+            Ok(line) if line.contains(r#""type":"error""#) => return Ok(()),
+            Ok(line) => ensure!(token(&line).is_none(), "a token arrived after the break: {line}"),
+            Err(error) if error.to_string().contains("timeout") => bail!("the response did not end: {error}"),
+            Err(_) => return Ok(()),
+        }
+    }
+    bail!("the broken answer ended like a complete one")
+}
+
+/// Sends a message to a streaming route, and returns the response's lines.
+fn open(
+    session: &Session,
+    path: &str,
+    id: &str,
+    message: &str,
+) -> Result<impl Iterator<Item = io::Result<String>> + use<>> {
+    let http = client::http(&session.url, TIMEOUT);
+    let response = until("a ready agent", || {
+        let request = http.post(format!("{}{path}", session.url)).header("Idempotency-Key", id);
+        let response = request.header("Prefer", "wait=120").send_json(json!({"message": message}))?;
+        Ok((response.status() != 503).then_some(response))
+    })?;
+    ensure!(response.status() == 200, "{response:?}");
+    Ok(BufReader::new(response.into_body().into_reader()).lines())
+}
+
+fn first_token(lines: &mut impl Iterator<Item = io::Result<String>>) -> Result<String> {
+    for line in lines {
+        if let Some(token) = token(&line.context("wait for the first token")?) {
+            return Ok(token);
+        }
+    }
+    bail!("the stream has no token")
 }
 
 /// The text in a line of an event stream, if it has any.

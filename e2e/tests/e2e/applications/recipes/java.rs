@@ -72,9 +72,12 @@ fn langchain4j_with_keys_streams_stays_equal_and_repeats_no_model_call() -> Resu
     let model = Model::start(&recipes)?;
     let flags = "--deterministic java --key segment:2 --no-reorder";
     recipes.replace("README.md", "--deterministic java", flags)?;
-    pass_replay_check(model.start_agent(HEADING)?, |session| chat_round(&model, session, 0))?;
+    pass_replay_check(model.start_agent(HEADING)?, |session| {
+        chat::break_stream(session, &model, "/chat/ann/stream", "broken")?;
+        chat_round(&model, session, 0)
+    })?;
     let before = model.calls()?;
-    ensure!(before == 2 * TURNS_PER_ROUND, "{before} model calls in the first run");
+    ensure!(before == 1 + 2 * TURNS_PER_ROUND, "{before} model calls in the first run");
 
     prepare_lifecycle(&recipes)?;
     let session = model.start_agent(HEADING)?;

@@ -69,13 +69,18 @@ impl<'a> Model<'a> {
     }
 
     /// Holds back every response.
-    pub(super) fn pause_calls(&self) -> Result<Pause> {
-        Pause::new(self.recipes.path.join("pause-calls"))
+    pub(super) fn pause_calls(&self) -> Result<ControlFile> {
+        ControlFile::new(self.recipes.path.join("pause-calls"))
     }
 
     /// Holds back every streamed answer after its first token.
-    pub(super) fn pause_streams(&self) -> Result<Pause> {
-        Pause::new(self.recipes.path.join("pause-streams"))
+    pub(super) fn pause_streams(&self) -> Result<ControlFile> {
+        ControlFile::new(self.recipes.path.join("pause-streams"))
+    }
+
+    /// Closes the connection of every streamed answer after its first token.
+    pub(super) fn break_streams(&self) -> Result<ControlFile> {
+        ControlFile::new(self.recipes.path.join("break-streams"))
     }
 
     fn printed(&self, label: &str) -> Result<Vec<String>> {
@@ -97,17 +102,17 @@ impl Drop for Model<'_> {
     }
 }
 
-/// The file that pauses the model. The model continues on drop.
-pub(super) struct Pause(PathBuf);
+/// A file that changes the model's behavior, and is removed on drop.
+pub(super) struct ControlFile(PathBuf);
 
-impl Pause {
+impl ControlFile {
     fn new(file: PathBuf) -> Result<Self> {
         File::create(&file)?;
         Ok(Self(file))
     }
 }
 
-impl Drop for Pause {
+impl Drop for ControlFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
