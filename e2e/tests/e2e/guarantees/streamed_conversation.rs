@@ -102,9 +102,11 @@ fn converse(snapshots: Snapshots) -> Result<()> {
     })
 }
 
-/// Also returns the `HOST:PORT` of their pod.
+/// Loads the image that the agents use too. Also returns the `HOST:PORT` of the services' pod.
 fn start_services(namespace: &Namespace) -> Result<(Services, String)> {
-    let image = Image::of_binary(&namespace.cluster().image("node"), &Parts::node()?)?;
+    // The hook's values depend on the name of the application's file, so it must be the one that opens the export.
+    let image = Image::of_binary(&namespace.cluster().image(ENGINE), &Parts::node()?)?
+        .with_file("agent.cjs", std::fs::read(AGENT)?);
     images::load(namespace.cluster(), &image)?;
     let arguments = ["-e", services::SOURCE, "0.0.0.0", "8000"];
     let address = format!("{}:8000", namespace.start_server("services", image.name(), &arguments, 8000)?);
@@ -116,8 +118,8 @@ fn start_services(namespace: &Namespace) -> Result<(Services, String)> {
 fn start_agents(namespace: &Namespace, services: &Services) -> Result<String> {
     let container = json!({
         "name": "agent",
-        "image": namespace.cluster().image("node"),
-        "args": ["-e", std::fs::read_to_string(AGENT)?],
+        "image": namespace.cluster().image(ENGINE),
+        "args": ["/agent.cjs"],
         "env": [{"name": "PORT", "value": "8000"}, {"name": "SERVICES_URL", "value": services.url}],
     });
     let mut deployment = manifests::deployment(ENGINE, PODS, container);
