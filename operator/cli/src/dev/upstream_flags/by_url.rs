@@ -24,7 +24,7 @@ pub(super) fn record(upstreams: &mut Vec<Value>, flags: &[Named<String>], prefix
     }
     upstream["matchUrl"] = json!(url);
     upstream["record"] = json!(true);
-    let proxy = url.starts_with("https://").then(|| ("useProxy", json!(true)));
+    let proxy = url.starts_with("https://").then_some(("useProxy", json!(true)));
     for (field, default) in [("stream", json!(true)), ("timeout", json!(TIMEOUT))].into_iter().chain(proxy) {
         if upstream[field].is_null() {
             upstream[field] = default;
