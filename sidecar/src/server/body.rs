@@ -16,8 +16,8 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use percent_encoding::percent_decode_str;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
 
 use crate::proposal::MAX_PAYLOAD;
 use crate::server::problem::Problem;
@@ -40,9 +40,6 @@ const CHUNK_BYTES: usize = 32 << 10;
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The lowest average rate of an upload, after [`BODY_TIMEOUT`].
 const MIN_BYTES_PER_SECOND: f64 = 16_384.0;
-/// How long a large upload waits for space, and the interval at which the first one in line looks for it.
-const SPACE_TIMEOUT: Duration = Duration::from_secs(30);
-const SPACE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Memory budgets for bodies, shared by all listeners.
 #[derive(Clone, Debug)]
@@ -51,8 +48,6 @@ pub struct BodyBudget {
     /// The permits that `requests` has in total, without the reserve.
     request_budget: Arc<AtomicUsize>,
     small_requests: Arc<Semaphore>,
-    /// The line of the large uploads that wait for space.
-    uploads: Arc<Mutex<()>>,
     responses: Arc<Semaphore>,
 }
 
@@ -122,7 +117,6 @@ impl Default for BodyBudget {
             requests: semaphore(REQUEST_BUDGET + REQUEST_RESERVE),
             request_budget,
             small_requests: semaphore(SMALL_REQUEST_BUDGET),
-            uploads: Arc::default(),
             responses: semaphore(RESPONSE_BUDGET),
         }
     }
@@ -144,7 +138,7 @@ impl BodyBudget {
         self.read_from(Sender::Nearby, limit, body).await
     }
 
-    /// Like [`Self::read_up_to`], for a client that may have a slow link. A body above the default limit waits for space.
+    /// Like [`Self::read_up_to`], for a client that may have a slow link.
     pub(crate) async fn read_upload(&self, limit: BodyLimit, body: Body) -> Result<BufferedRequest, Problem> {
         self.read_from(Sender::Remote, limit, body).await
     }
@@ -173,21 +167,11 @@ impl BodyBudget {
             let frame = frame
                 .map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
             let Ok(data) = frame.into_data() else { continue }; // Trailers are not part of the command.
-            let length = bytes.len() + data.len();
-            if length > limit.bytes {
+            if bytes.len() + data.len() > limit.bytes {
                 return Err(limit.exceeded());
             }
-            let held = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-            if length > held && !is_small {
-                let more = if sender == Sender::Remote && announced.unwrap_or(length) > MAX_PAYLOAD {
-                    let started = Instant::now();
-                    let rest = announced.unwrap_or(limit.bytes).max(length) - held;
-                    let more = Box::pin(self.reserve_upload(length - held, rest, limit)).await?;
-                    deadline += started.elapsed();
-                    more
-                } else {
-                    self.reserve_request(length - held)?
-                };
+            if !is_small {
+                let more = self.reserve_request(data.len())?;
                 match &mut permit {
                     Some(permit) => permit.merge(more),
                     None => permit = Some(more),
@@ -198,40 +182,8 @@ impl BodyBudget {
             }
             bytes.extend_from_slice(&data);
         }
-        // An upload of unknown length may have reserved more than it needed.
-        let permit = permit.and_then(|mut permit| permit.split(bytes.len()));
         let buffered = self.buffered(bytes.freeze(), permit);
         Ok(BufferedRequest { uses_reserve: buffered.uses_reserve && !is_small, ..buffered })
-    }
-
-    /// Reserves the `next` bytes of a large upload, so that a slow client holds only what it has sent.
-    ///
-    /// Partial uploads could fill the budget, and then none would finish. They therefore leave room for one whole body.
-    /// An upload that needs that room waits until all the `rest` of it fits.
-    async fn reserve_upload(
-        &self,
-        next: usize,
-        rest: usize,
-        limit: BodyLimit,
-    ) -> Result<OwnedSemaphorePermit, Problem> {
-        let take = |bytes: usize, leaving: usize| {
-            let has_room = self.requests.available_permits() >= bytes + leaving + REQUEST_RESERVE;
-            has_room.then(|| try_acquire(&self.requests, bytes)).flatten()
-        };
-        if let Some(permit) = take(next, limit.bytes) {
-            return Ok(permit);
-        }
-        // The semaphore's own line would make every smaller request wait too.
-        let waiting = async {
-            let _first = self.uploads.lock().await;
-            loop {
-                match take(rest, 0) {
-                    Some(permit) => return permit,
-                    None => sleep(SPACE_INTERVAL).await,
-                }
-            }
-        };
-        timeout(SPACE_TIMEOUT, waiting).await.map_err(|_| request_budget_exceeded())
     }
 
     fn buffered(&self, bytes: Bytes, permit: Option<OwnedSemaphorePermit>) -> BufferedRequest {
@@ -404,33 +356,17 @@ mod tests {
 
     const UPLOAD: BodyLimit = BodyLimit { bytes: 16 << 20, advice: "" };
 
-    /// A body in 100 pieces, of which one arrives in each `interval`.
-    fn upload(bytes: usize, is_announced: bool, interval: Duration) -> Body {
-        struct Announced(Body, u64);
-        impl hyper::body::Body for Announced {
-            type Data = Bytes;
-            type Error = axum::Error;
-            fn poll_frame(
-                mut self: std::pin::Pin<&mut Self>,
-                context: &mut std::task::Context<'_>,
-            ) -> std::task::Poll<Option<Result<hyper::body::Frame<Bytes>, axum::Error>>> {
-                std::pin::Pin::new(&mut self.0).poll_frame(context)
-            }
-            fn size_hint(&self) -> hyper::body::SizeHint {
-                hyper::body::SizeHint::with_exact(self.1)
-            }
-        }
-        let body = Body::from_stream(futures::StreamExt::then(stream::iter(0..100), move |_| async move {
-            sleep(interval).await;
+    /// A body in 100 pieces, two seconds apart.
+    fn slow(bytes: usize) -> Body {
+        Body::from_stream(futures::StreamExt::then(stream::iter(0..100), move |_| async move {
+            tokio::time::sleep(Duration::from_secs(2)).await;
             Ok::<_, Infallible>(Bytes::from(vec![b'x'; bytes / 100]))
-        }));
-        if is_announced { Body::new(Announced(body, bytes as u64)) } else { body }
+        }))
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_needs_a_minimum_rate_and_any_other_body_a_total_time() {
         let budget = BodyBudget::default();
-        let slow = |bytes| upload(bytes, true, Duration::from_secs(2));
         assert_eq!(budget.read_upload(UPLOAD, slow(5_000_000)).await.unwrap().bytes.len(), 5_000_000);
         let late = budget.read_upload(UPLOAD, slow(2_000_000)).await.unwrap_err();
         assert_eq!(late.status(), StatusCode::REQUEST_TIMEOUT);
@@ -438,32 +374,15 @@ mod tests {
         assert_eq!(late.status(), StatusCode::REQUEST_TIMEOUT);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn large_uploads_wait_for_space_and_all_finish() {
-        for is_announced in [true, false] {
-            let budget = BodyBudget::default();
-            let client = || async {
-                let body = upload(8_000_000, is_announced, Duration::from_millis(20));
-                let buffered = budget.read_upload(UPLOAD, body).await.unwrap();
-                assert!(buffered.bytes.len() == 8_000_000 && !buffered.uses_reserve);
-                sleep(Duration::from_secs(1)).await;
-            };
-            futures::future::join_all((0..8).map(|_| client())).await;
-            assert_eq!(budget.requests.available_permits(), 2 * UPLOAD.bytes + REQUEST_RESERVE);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_full_budget_refuses_an_upload_after_its_wait_but_no_small_request() {
+    #[tokio::test]
+    async fn a_full_budget_refuses_an_upload_but_no_small_request() {
         let budget = BodyBudget::default();
         let read = |bytes| budget.read_upload(UPLOAD, Body::from(vec![b'x'; bytes]));
         let mut held = Vec::new();
         for bytes in [UPLOAD.bytes, UPLOAD.bytes, REQUEST_RESERVE / 2, REQUEST_RESERVE / 2] {
             held.push(read(bytes).await.unwrap());
         }
-        let started = Instant::now();
         assert_eq!(read(2 << 20).await.unwrap_err().status(), StatusCode::TOO_MANY_REQUESTS);
-        assert_eq!(started.elapsed(), SPACE_TIMEOUT);
         assert!(!read(200).await.unwrap().uses_reserve);
     }
 }

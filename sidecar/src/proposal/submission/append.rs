@@ -12,11 +12,12 @@ use crate::log::{self, NewEntry};
 use crate::proposal::error::Error;
 use crate::proposal::pending::PendingKey;
 use crate::proposal::queue::Stage;
-use crate::proposal::{Proposer, spans};
+use crate::proposal::{MAX_PAYLOAD, Proposer, spans};
 
 /// Delay before retrying an append whose result is unknown.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a command waits for space in the log's queue, which a few large ones can fill.
+/// How long a command of the default size waits for space in the log's queue, which a few larger ones can fill. Those do
+/// not wait, because each attempt makes copies that no budget counts.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Submission<'_> {
@@ -56,6 +57,7 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<(Position, bool), Error> {
         let not_ordered = |why: String| Error::NotOrdered { id: identity.id.clone(), why };
+        let may_wait = command.payload.len() <= MAX_PAYLOAD;
         let entry = NewEntry::Command(command);
         let reached = self.next();
         // Set if an earlier attempt may have been committed.
@@ -83,7 +85,7 @@ impl Proposer {
                     }
                     unknown_result = Some(why);
                 }
-                Ok(Err(log::Error::Full)) if unknown_result.is_none() => {
+                Ok(Err(log::Error::Full)) if may_wait && unknown_result.is_none() => {
                     if !self.wait_before_retry(space_deadline).await {
                         return Err(append_error(identity, log::Error::Full));
                     }
