@@ -513,6 +513,8 @@ tests:
   interval: 1m
   input_series:
   - {series: 'decree_operator_engines{pod="decree-0"}', values: 1x90}
+  - {series: 'decree_operator_agents{pod="decree-0", engine="shop/policy"}', values: 3x90}
+  - {series: 'decree_operator_webhook_trusted{pod="decree-0"}', values: 1x90}
   - {series: 'decree_operator_reason{pod="decree-0", engine="shop/policy", group="DataAtRisk", ready="true", reason="BelowVoters"}', values: _x20 1x70}
   - {series: 'decree_operator_reason{pod="decree-0", engine="shop/policy", group="Advice", ready="true", reason="PodsOutdated"}', values: _x20 1x24 stale}
   - {series: 'up{job="decree-sidecar", namespace="shop", pod="a"}', values: 1x90}
