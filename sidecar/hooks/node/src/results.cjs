@@ -15,7 +15,8 @@ const { currentContext, inheritedContext } = require('./tracking.cjs');
 
 /** @typedef {import('./command.cjs').Command} Command */
 
-const MAX_RECORDED_BYTES = 4 * 2 ** 20;
+/** The sidecar records no larger body. Its limit depends on the protocol level, not on the generator. */
+const MAX_RECORDED_BYTES = 16 * 2 ** 20;
 /** The constructor of a response refuses a higher one. */
 const MAX_STATUS = 599;
 

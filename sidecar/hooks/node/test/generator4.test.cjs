@@ -102,11 +102,11 @@ test('the results and errors of jobs arrive in the order of submission', async (
 });
 
 /** Starts an upstream that completes the body of `slow` only after that of `fast`. */
-async function startUpstream(t) {
+async function startUpstream(t, slowBody = 'slow') {
   const server = http.createServer((request, response) => {
     if (request.url.endsWith('fast')) return response.end('fast', () => server.emit('fast'));
-    response.writeHead(200, { 'content-length': 4 }).write('sl');
-    return fast.then(() => setTimeout(() => response.end('ow'), 20));
+    response.writeHead(200, { 'content-length': slowBody.length }).write(slowBody.slice(0, 2));
+    return fast.then(() => setTimeout(() => response.end(slowBody.slice(2)), 20));
   });
   const fast = once(server, 'fast');
   await once(server.listen(0, '127.0.0.1'), 'listening');
@@ -126,6 +126,22 @@ test('calls overlap, and return in order with their bodies', async (t) => {
   }, url);
   assert.deepEqual(replies, [[`${url}slow`, '4', 'slow'], [`${url}fast`, '4', 'fast']]);
 });
+
+// The log's protocol level sets the sidecar's limit, so a command of any generator can get such a response.
+for (const version of [4, 7]) {
+  test(`the largest recorded response keeps its place with generator ${version}`, async (t) => {
+    const largest = 16 * 2 ** 20;
+    const lengths = await replica.run({ 'decree-hook': commandHeader({ version }) }, async (_, url) => {
+      const lengths = [];
+      await Promise.all(['slow', 'fast'].map(async (name) => {
+        const response = await fetch(url + name);
+        lengths.push((await response.text()).length);
+      }));
+      return lengths;
+    }, await startUpstream(t, 'x'.repeat(largest)));
+    assert.deepEqual(lengths, [largest, 'fast'.length]);
+  });
+}
 
 test('only unfinished work times out', async (t) => {
   const events = await command(async (_, url) => {

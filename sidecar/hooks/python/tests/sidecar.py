@@ -13,6 +13,7 @@ from support import TIMEOUT
 os.environ["no_proxy"] = "*"
 
 EVENTS = b"".join(b'data: {"choices":[{"delta":{"content":"%c"}}]}\n\n' % c for c in b"abc") + b"data: [DONE]\n\n"
+LARGEST_RECORDED = bytes(16 << 20)
 # The step of a stream that closes the connection without the last chunk.
 BREAK = object()
 
@@ -42,6 +43,8 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(303, b"", location="/elsewhere")
         elif self.path.endswith("/login"):
             self.respond(302, b"", location="home", **{"set-cookie": "user=ann"})
+        elif self.path.endswith("/largest"):
+            self.respond(200, LARGEST_RECORDED)
         elif self.path.endswith("/embeddings") and self.headers["x-stainless-retry-count"] == "0":
             self.respond(500, b"")
         else:
@@ -70,7 +73,7 @@ class Handler(BaseHTTPRequestHandler):
         for name, value in {"content-type": "application/json", "content-length": len(body), **headers}.items():
             self.send_header(name, value)
         self.end_headers()
-        size = 7 if self.server.slow else 1000
+        size = max(7 if self.server.slow else 1000, len(body) // 64)
         for start in range(0, len(body), size):
             self.wfile.write(body[start : start + size])
             time.sleep(0.001)

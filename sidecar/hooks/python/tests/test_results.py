@@ -164,3 +164,21 @@ def test_calls_return_in_order_with_their_bodies(run, post):
     with sidecar.running(slow=True) as slow, sidecar.running() as fast:
         run(main())
     assert replies == [(slow, sidecar.EVENTS), (fast, sidecar.EVENTS)]
+
+
+@pytest.mark.parametrize("post", [post_with_httpx, post_with_aiohttp])
+@pytest.mark.parametrize("generator", [4, 7])
+def test_the_largest_recorded_response_keeps_its_place(run, post, generator):
+    """The log's protocol level sets the sidecar's limit, so a command of any generator can get such a response."""
+    lengths = []
+
+    async def call(url):
+        async for body in post(url):
+            lengths.append(len(body))
+
+    async def main():
+        await asyncio.gather(call(f"{server.upstream}/largest"), call(server.upstream))
+
+    with sidecar.running() as server:
+        run(main(), generator)
+    assert lengths == [len(sidecar.LARGEST_RECORDED), len(sidecar.EVENTS)]

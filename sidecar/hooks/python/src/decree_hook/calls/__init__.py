@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any
 
-MAX_RECORDED_BYTES = 4 << 20
+# The sidecar records no larger body. Its limit depends on the protocol level, not on the generator.
+MAX_RECORDED_BYTES = 16 << 20
 
 _MARK = "decree-command"
 _ORIGIN = "decree-origin"
