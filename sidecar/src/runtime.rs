@@ -76,6 +76,7 @@ use crate::server::file_budget::FileBudget;
 use crate::server::listener::{Limits, serve};
 use crate::server::{admin, api, proxy};
 use crate::telemetry::metrics::Metrics;
+use crate::util::buffer;
 use crate::util::task::erase;
 
 pub mod bootstrap;
@@ -153,6 +154,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     fd_limit::raise();
     fd_limit::warn_if_low();
     let Config { pod, places: locations } = config;
+    buffer::spool_to(&locations.state, locations.effective_state_limit());
     let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, config_updates, Metrics::default());
     agent.features().watch_extensions(watch.extensions());

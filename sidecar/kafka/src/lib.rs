@@ -13,8 +13,8 @@
 //! has a timeout and every queue is bounded. Clients own threads and buffers, so share [`Admin`],
 //! [`Producer`] and [`MultiReader`] among callers that use the same brokers and credentials.
 //!
-//! The allocator helpers [`trim_heap_periodically`], [`prepare_heap`] and [`share_heap`] are here because this
-//! is the only crate that allows `unsafe` code.
+//! The allocator helpers [`trim_heap_periodically`], [`prepare_heap`] and [`share_heap`], and the sidecar's
+//! memory-mapped files, are here because this is the only crate that allows `unsafe` code.
 //!
 //! Without the default feature `client`, the crate has only those helpers and the connection settings. It then
 //! needs neither librdkafka nor OpenSSL.
@@ -28,6 +28,8 @@ pub use allocator::{prepare_heap, share_heap, trim_heap_periodically};
 #[doc(hidden)]
 pub use compat::in_root::*;
 pub use connection::{ClientCertificate, Connection, Mechanism, OAuth, ProducerSettings, Sasl, Tls};
+#[doc(hidden)]
+pub use native::{MappedFile, Mapping};
 
 #[cfg(feature = "client")]
 mod admin;

@@ -2,8 +2,10 @@
 #![allow(unsafe_code)]
 
 mod malloc;
+mod mapping;
 
 pub(crate) use malloc::{disable_fastbins, trim, use_single_arena};
+pub use mapping::{MappedFile, Mapping};
 
 #[cfg(feature = "client")]
 mod admin_request;

@@ -40,6 +40,7 @@ use crate::protocol::calls::records::{CommandRecords, Lookup};
 use crate::protocol::calls::stream::StreamEnd;
 use crate::protocol::calls::{Recording, marked_position};
 use crate::protocol::note::CallId;
+use crate::util::buffer;
 
 mod abort;
 mod backtest;
@@ -232,8 +233,10 @@ message: format!(
             Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
             None => Box::pin(self.resolve(command, &pending, feed.as_ref(), &mut call_upstream)).await,
         };
-        let mut result =
-            encoded.and_then(|encoded| RecordedResponse::decode(&encoded).ok_or(Error::TooLarge));
+        let mut result = match encoded {
+            Ok(encoded) => decode(encoded).await,
+            Err(error) => Err(error),
+        };
         // This application waits for an end that the original did not wait for.
         if feed.is_none() && result.as_ref().is_ok_and(|response| response.end() == StreamEnd::Abandoned) {
             result = Err(Error::NotRecorded);
@@ -363,4 +366,9 @@ message: format!(
             self.renewals.record(command);
         }
     }
+}
+
+async fn decode(encoded: Bytes) -> Result<RecordedResponse, Error> {
+    let size = message::decoded_size(&encoded);
+    buffer::process(size, move || RecordedResponse::decode(&encoded)).await.ok_or(Error::TooLarge)
 }

@@ -25,7 +25,7 @@ pub(crate) struct Recording<'a> {
     pub(crate) streamed: &'a [String],
     /// Whether calls follow redirects and ignore multipart boundaries.
     pub(crate) normalizes: bool,
-    /// Whether the renewals of several calls share an entry.
+    /// Whether the renewals of several calls share an entry, and responses have the higher limits of that level.
     pub(crate) batches_notes: bool,
     /// A pod of this class took the command's request, and is the first to claim its calls.
     pub(crate) is_proposed_by_class: bool,

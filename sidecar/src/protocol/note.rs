@@ -55,7 +55,7 @@ pub(crate) enum Content {
     KeyedCall(CallNote),
     /// A call of a command that lasts until its handler ends. Only [`Self::HandlersEnded`] closes its calls.
     HandlerCall(CallNote),
-    /// Renewals and stream pieces for several calls, each of which was claimed with one of the notes above.
+    /// Renewals and responses for several calls, each of which was claimed with one of the notes above.
     CallBatch(Vec<CallUpdate>),
     HandlersEnded(EndedHandlers),
     Handover(HandoverNote),
@@ -239,7 +239,8 @@ pub(crate) struct CallNote {
     pub(crate) part: Option<ResponsePart>,
 }
 
-/// Renews the claim to a recorded call. With a piece, it also continues the call's streamed response.
+/// Renews the claim to a recorded call. With a piece, it also continues the call's streamed response. With a part, it
+/// only continues a response that is recorded whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CallUpdate {
     /// The position of the command that makes the call.
@@ -252,6 +253,16 @@ pub(crate) struct CallUpdate {
     pub(crate) handler: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) piece: Option<StreamPiece>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<ResponsePart>,
+}
+
+impl CallUpdate {
+    /// The length of the response's data in it, in Base64.
+    pub(crate) fn data_length(&self) -> usize {
+        self.piece.as_ref().map_or(0, |piece| piece.data.len())
+            + self.part.as_ref().map_or(0, |part| part.data.len())
+    }
 }
 
 /// Some of a streamed response. It may overlap the piece before it.
@@ -455,6 +466,7 @@ mod tests {
             caller: "c".into(),
             handler: false,
             piece: None,
+            part: None,
         };
         let last = Some(LastPiece { complete: true, stored: 9 });
         let piece = Some(StreamPiece { head: Some("AQ==".into()), offset: 0, data: "AA==".into(), last });

@@ -343,11 +343,19 @@ const SKIPPED: u8 = 4;
 
 impl ApplyResult {
     pub(crate) fn encode(&self) -> Vec<u8> {
+        let (mut head, body) = self.encode_parts();
+        head.put_slice(body);
+        head
+    }
+
+    /// The encoding in two parts, so that a large body need not be copied.
+    pub(crate) fn encode_parts(&self) -> (Vec<u8>, &[u8]) {
         let mut out = Vec::with_capacity(256);
         match self {
             Self::Applied(outcome) => {
                 out.put_u8(0);
-                encode_outcome(outcome, &mut out);
+                encode_outcome_head(outcome, &mut out);
+                return (out, &outcome.body);
             }
             Self::Duplicate(of) => {
                 out.put_u8(1);
@@ -363,7 +371,7 @@ impl ApplyResult {
             }
             Self::Skipped => out.put_u8(SKIPPED),
         }
-        out
+        (out, &[])
     }
 
     /// Whether the application responded with a 2xx status.
@@ -390,7 +398,7 @@ impl ApplyResult {
     }
 }
 
-fn encode_outcome(outcome: &Outcome, out: &mut Vec<u8>) {
+fn encode_outcome_head(outcome: &Outcome, out: &mut Vec<u8>) {
     out.put_u16(outcome.status);
     out.put_u8(u8::from(outcome.omitted.is_some()));
     if let Some(omitted) = &outcome.omitted {
@@ -404,7 +412,6 @@ fn encode_outcome(outcome: &Outcome, out: &mut Vec<u8>) {
             out.put_slice(part);
         }
     }
-    out.put_slice(&outcome.body);
 }
 
 fn decode_outcome(bytes: &mut Bytes) -> Option<Outcome> {

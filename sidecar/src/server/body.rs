@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::proposal::MAX_PAYLOAD;
 use crate::server::problem::Problem;
+use crate::util::buffer;
 
 /// Total size of buffered request bodies, unless two of the largest need more.
 const REQUEST_BUDGET: usize = 12 << 20;
@@ -29,10 +30,12 @@ const REQUEST_RESERVE: usize = 1 << 20;
 /// Further bytes for small requests alone, so that uploads cannot exclude them.
 const SMALL_REQUEST_BUDGET: usize = 1 << 20;
 const SMALL_REQUEST_BYTES: usize = 16 << 10;
-/// Total size of buffered response bodies. Must fit the largest retained outcome, 8 MiB.
-const RESPONSE_BUDGET: usize = 12 << 20;
+/// Total size of the response bodies that wait in memory. Outcomes exceed it only if the spool has no room for them.
+const RESPONSE_BUDGET: usize = buffer::MEMORY_BUDGET;
+/// Total size of those that wait in the spool.
+const SPOOLED_RESPONSE_BUDGET: usize = 256 << 20;
 /// Responses up to this size are not counted, because the connection limit already bounds them.
-const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
+const SMALL_RESPONSE_BYTES: u64 = buffer::SMALL_BYTES as u64;
 /// Chunk size for larger responses. Sending them as the client reads keeps the connection from counting as
 /// idle before the last chunk.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -49,6 +52,7 @@ pub struct BodyBudget {
     request_budget: Arc<AtomicUsize>,
     small_requests: Arc<Semaphore>,
     responses: Arc<Semaphore>,
+    spooled_responses: Arc<Semaphore>,
 }
 
 /// The size limit of one body.
@@ -118,6 +122,7 @@ impl Default for BodyBudget {
             request_budget,
             small_requests: semaphore(SMALL_REQUEST_BUDGET),
             responses: semaphore(RESPONSE_BUDGET),
+            spooled_responses: semaphore(SPOOLED_RESPONSE_BUDGET),
         }
     }
 }
@@ -221,7 +226,8 @@ impl BodyBudget {
         if bytes.len() as u64 <= SMALL_RESPONSE_BYTES {
             return Some(bytes);
         }
-        let permit = try_acquire(&self.responses, bytes.len())?;
+        let budget = if buffer::is_spooled(&bytes) { &self.spooled_responses } else { &self.responses };
+        let permit = try_acquire(budget, bytes.len())?;
         Some(Bytes::from_owner(Budgeted { bytes, _permit: Some(permit) }))
     }
 

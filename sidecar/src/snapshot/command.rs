@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::calls::Recording;
-use crate::protocol::calls::message::is_stream;
+use crate::protocol::calls::message::is_stream_or_large;
 use crate::protocol::calls::records::Responses;
 use crate::protocol::note::StreamStop;
 
@@ -113,7 +113,8 @@ impl StoredCommand {
 
     /// Whether a sidecar below protocol level 22 would misread it.
     pub(crate) fn has_routes_or_streams(&self) -> bool {
-        !self.calls.routed.is_empty() || self.calls.responses.values().any(|response| is_stream(response))
+        !self.calls.routed.is_empty()
+            || self.calls.responses.values().any(|response| is_stream_or_large(response))
     }
 
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.

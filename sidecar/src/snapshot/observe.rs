@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Snapshots;
 use super::capture::Capture;
 use super::error::Error;
-use crate::protocol::note::{CallNote, Content, Note};
+use crate::protocol::note::{CallNote, CallUpdate, Content, Note};
 use crate::protocol::rounds::{Duty, Rounds};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
@@ -99,8 +99,8 @@ impl Snapshots {
                 self.count_bytes(part.data.len());
             }
             Content::CallBatch(batch) => {
-                for piece in batch.iter().filter_map(|update| update.piece.as_ref()) {
-                    self.count_bytes(piece.data.len());
+                for length in batch.iter().map(CallUpdate::data_length).filter(|length| *length > 0) {
+                    self.count_bytes(length);
                 }
             }
             _ => {}

@@ -8,6 +8,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Receives a stream's I/O events.
 pub(crate) trait Observer: Unpin {
+    /// The most bytes that one read returns.
+    const MAX_READ: usize = usize::MAX;
+
     /// Called after each read with its length, which is 0 at end of stream.
     fn on_read(&mut self, _bytes: usize) {}
 
@@ -35,7 +38,14 @@ impl<S: AsyncRead + Unpin, O: Observer> AsyncRead for Observed<S, O> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        if buf.remaining() > O::MAX_READ {
+            let mut limited = ReadBuf::new(buf.initialize_unfilled_to(O::MAX_READ));
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut limited))?;
+            let read = limited.filled().len();
+            buf.advance(read);
+        } else {
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        }
         self.observer.on_read(buf.filled().len() - before);
         Poll::Ready(Ok(()))
     }

@@ -11,6 +11,9 @@ use parking_lot::Mutex;
 const BLOCK: u64 = 512;
 /// Maximum number of files to scan. A member normally has a few hundred.
 const MAX_FILES: usize = 100_000;
+/// The space that Raft keeps free: `RESERVE` bytes, or the fraction given by the divisor if that is less.
+pub(crate) const RESERVE: u64 = 128 << 20;
+pub(crate) const RESERVE_DIVISOR: u64 = 8;
 
 static CACHES: Mutex<Vec<Weak<dyn Cache>>> = Mutex::new(Vec::new());
 
@@ -77,6 +80,11 @@ impl Space {
     pub fn within(self, limit: &VolumeLimit) -> io::Result<Self> {
         let remaining = limit.bytes.saturating_sub(used(&limit.folder)?);
         Ok(Self { free: self.free.min(remaining), size: self.size.min(limit.bytes) })
+    }
+
+    /// The free space below which Raft refuses proposals.
+    pub(crate) fn reserve(self) -> u64 {
+        RESERVE.min(self.size / RESERVE_DIVISOR)
     }
 
     /// Whether the free space exceeds the smaller of `reserve` and `size / part`.

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use decree_wire::document::skips::Place;
 use decree_wire::position::{Incarnation, Position};
 use serde_json::json;
+use sha2::{Digest, Sha256};
 
 use crate::support::client::request;
 use crate::wait::until;
@@ -40,6 +41,21 @@ fn responses_and_failures_are_recorded_once_and_survive_a_snapshot() {
 
     class.assert_rebuilds();
     assert_eq!(class.calls().len(), calls.len());
+}
+
+#[test]
+fn a_response_of_16_mib_is_recorded_at_the_new_level_and_survives_a_snapshot() {
+    let mut class = Class::with_streams(3);
+    let mut body = fixture::random(17 << 20);
+    for (length, expected) in [((16 << 20) + 1, "urn:decree:problem:call-limit"), (16 << 20, "200 ")] {
+        body.truncate(length);
+        class.model.large_body.lock().clone_from(&body);
+        let answer = class.ask(0, "/large").body;
+        assert!(answer.contains(expected), "{length}: {answer}");
+        assert_eq!(answer.ends_with(&format!("{:x}", Sha256::digest(&body))), length == 16 << 20);
+    }
+    class.assert_rebuilds();
+    assert_eq!(class.calls().len(), 2);
 }
 
 #[test]

@@ -59,6 +59,10 @@ type Driver = Box<http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<
 struct Written(Arc<AtomicBool>);
 
 impl Observer for Written {
+    /// hyper doubles a connection's buffer whenever a read fills it, up to 400 KiB. Its own setting for that would also
+    /// limit the response's headers.
+    const MAX_READ: usize = (32 << 10) - 1;
+
     fn on_write(&self, written: &Poll<io::Result<usize>>) {
         if let Poll::Ready(Ok(1..)) = written {
             self.0.store(true, Ordering::SeqCst);

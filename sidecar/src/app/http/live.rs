@@ -173,10 +173,16 @@ impl BodyWriter {
 
     /// Fails the readers, and returns the body so far. It is empty if it is too large to keep.
     pub(super) fn abort(self) -> Bytes {
-        let body = Bytes::copy_from_slice(self.0.borrow().buffer().unwrap_or_default());
-        let offset = body.len().saturating_sub(CHUNK_BYTES);
-        self.0.send_replace(State::Aborted { offset, tail: Bytes::copy_from_slice(&body[offset..]) });
-        body
+        let aborted = {
+            let state = self.0.borrow();
+            let body = state.buffer().unwrap_or_default();
+            let offset = body.len().saturating_sub(CHUNK_BYTES);
+            State::Aborted { offset, tail: Bytes::copy_from_slice(&body[offset..]) }
+        };
+        match self.0.send_replace(aborted) {
+            State::Receiving(collector) => collector.finish().0,
+            State::Received | State::Aborted { .. } | State::Lost => Bytes::new(),
+        }
     }
 }
 

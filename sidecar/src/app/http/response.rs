@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use decree_wire::attributes::header::{ABORTED, STREAM_STOPPED};
 use http::HeaderMap;
 use http_body_util::BodyExt;
@@ -10,6 +10,7 @@ use hyper::body::Body;
 use sha2::{Digest, Sha256};
 
 use crate::app::{Omitted, request_summary};
+use crate::util::buffer::Buffer;
 
 /// Largest body that is stored. A larger one is reduced to its length and hash, identically on every agent.
 pub(super) const BODY_LIMIT: usize = 8 << 20;
@@ -49,7 +50,7 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
 /// Collects a body, or only its length and hash if it exceeds [`BODY_LIMIT`].
 #[derive(Debug, Default)]
 pub(super) struct Collector {
-    buffer: BytesMut,
+    buffer: Buffer,
     omitted: Option<(u64, Sha256)>,
 }
 
@@ -60,16 +61,16 @@ impl Collector {
             hash.update(data);
         } else if self.buffer.len() + data.len() > BODY_LIMIT {
             let buffer = std::mem::take(&mut self.buffer);
-            let hash = Sha256::new().chain_update(&buffer).chain_update(data);
+            let hash = Sha256::new().chain_update(&buffer[..]).chain_update(data);
             self.omitted = Some(((buffer.len() + data.len()) as u64, hash));
         } else {
-            self.buffer.extend_from_slice(data);
+            self.buffer.push(data);
         }
     }
 
     /// The body so far, unless it has exceeded the limit.
     pub(super) fn buffer(&self) -> Option<&[u8]> {
-        self.omitted.is_none().then_some(&self.buffer)
+        self.omitted.is_none().then_some(&self.buffer[..])
     }
 
     pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
@@ -86,6 +87,9 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let mut out = Collector::default();
+    if let Some(length) = body.size_hint().exact().filter(|length| *length <= BODY_LIMIT as u64) {
+        out.buffer.reserve(length as usize);
+    }
     while let Some(frame) = body.frame().await {
         frame?.data_ref().inspect(|data| out.push(data));
     }

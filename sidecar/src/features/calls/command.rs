@@ -11,8 +11,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::protocol::calls::message::{RecordedResponse, RequestHash};
-use crate::protocol::calls::records::{MAX_COMMAND_BYTES, Responses};
+use crate::protocol::calls::message::{
+    MAX_RESPONSE_BYTES, OLD_MAX_RESPONSE_BYTES, RecordedResponse, RequestHash,
+};
+use crate::protocol::calls::records::{OLD_MAX_COMMAND_BYTES, Responses};
 use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::{FailedCall, Recording};
 use crate::protocol::note::CallId;
@@ -30,7 +32,8 @@ pub(crate) enum Error {
     Ended,
     #[error("exceeds the limit of {MAX_CALLS} recorded calls for one command")]
     TooMany,
-    #[error("exceeds the limit of {MAX_COMMAND_BYTES} bytes for the compressed responses of one command")]
+    /// The application may keep this text, so it is the same at every protocol level.
+    #[error("exceeds the limit of {OLD_MAX_COMMAND_BYTES} bytes for the compressed responses of one command")]
     TooLarge,
     #[error("has its record in a part of the log that was trimmed; this agent will be rebuilt")]
     Trimmed,
@@ -128,6 +131,11 @@ impl CommandCalls {
 
     pub(crate) fn records(&self, upstream: &str) -> bool {
         self.upstreams.iter().any(|recorded| recorded == upstream)
+    }
+
+    /// The limit on the body of each response.
+    pub(crate) fn max_response_bytes(&self) -> usize {
+        if self.batches_notes { MAX_RESPONSE_BYTES } else { OLD_MAX_RESPONSE_BYTES }
     }
 
     /// Whether the streamed responses of `upstream` are recorded in pieces.

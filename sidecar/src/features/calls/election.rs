@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::command::CommandCalls;
@@ -22,9 +24,12 @@ use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::stream::StreamEnd;
 use crate::protocol::note::{CallId, CallNote, CallUpdate, Content, LastPiece, ResponsePart};
 use crate::util::ambient::random_id;
+use crate::util::buffer::{self, SMALL_BYTES};
 
 /// How long a caller may be silent before it is challenged, and again before it is replaced.
 const SILENCE: Duration = Duration::from_secs(3);
+/// Limit on the large parts that an agent appends at a time. Each is copied several times on its way into the log.
+const MAX_LARGE_PARTS: usize = 4;
 
 /// What the candidates of one agent share.
 #[derive(Debug)]
@@ -32,11 +37,13 @@ pub(super) struct Elections {
     pub(super) agent: String,
     pub(super) precedence: Precedence,
     pub(super) outbox: Outbox,
+    large_parts: Semaphore,
 }
 
 impl Elections {
     pub(super) fn new(agent: String) -> Self {
-        Self { agent, precedence: Precedence::default(), outbox: Outbox::default() }
+        let large_parts = Semaphore::new(MAX_LARGE_PARTS);
+        Self { agent, precedence: Precedence::default(), outbox: Outbox::default(), large_parts }
     }
 }
 
@@ -88,11 +95,8 @@ impl<'a> Candidate<'a> {
     /// Keeps the claim until the response from `call` is in the log, or another agent's stream has begun.
     pub(super) async fn record(&self, call: impl Future<Output: Into<UpstreamResponse>>, may_stream: bool) {
         let Elections { agent, outbox, .. } = self.elections;
-        let CallNote { position, id, caller, .. } = self.claim.clone();
-        let handler = self.command.span == CallSpan::Handler;
         let is_batched = self.command.batches_notes || may_stream;
-        let registration = is_batched
-            .then(|| outbox.register(CallUpdate { position, id, caller, handler, piece: None }, may_stream));
+        let registration = is_batched.then(|| outbox.register(self.update(None), may_stream));
         let appending = async {
             let response: UpstreamResponse = call.await.into();
             match (response, &registration) {
@@ -160,26 +164,52 @@ impl<'a> Candidate<'a> {
         let mut head = Some(stream.head.clone());
         let mut queued = 0;
         let response = loop {
-            match stream.read().await {
-                Progress::Units(units) => {
-                    registration.push(head.take().as_ref(), &units, None);
-                    queued += units.len();
+            tokio::select! {
+                biased;
+                () = registration.wait_for_room(), if queued < stream.units().len() => {
+                    queued += registration.push(head.take().as_ref(), &stream.units()[queued..], None);
                 }
-                Progress::End(response) => break response,
+                progress = stream.read() => if let Progress::End(response) = progress {
+                    break response;
+                },
             }
         };
         let Some(streamed) = response.stream else { return self.append_whole(response).await };
-        let last =
-            LastPiece { complete: streamed.end == StreamEnd::Complete, stored: response.encode().len() };
-        registration.push(head.as_ref(), &response.body[queued..], Some(last));
-        registration.flushed().await;
+        let stored = encode(response.clone()).await.len();
+        let last = LastPiece { complete: streamed.end == StreamEnd::Complete, stored };
+        loop {
+            queued += registration.push(head.take().as_ref(), &response.body[queued..], Some(last));
+            if queued == response.body.len() {
+                return registration.flushed().await;
+            }
+            registration.wait_for_room().await;
+        }
     }
 
     async fn append_whole(&self, response: RecordedResponse) {
-        let encoded = response.encode();
+        let Elections { agent, large_parts, .. } = self.elections;
+        let encoded = encode(response).await;
         let count = encoded.len().div_ceil(ENTRY_BYTES) as u32;
         for (index, data) in (0..).zip(encoded.chunks(ENTRY_BYTES)) {
-            self.append(Some(ResponsePart { index, count, data: BASE64_STANDARD.encode(data) })).await;
+            let _permit = if data.len() > SMALL_BYTES { large_parts.acquire().await.ok() } else { None };
+            let part = Some(ResponsePart { index, count, data: BASE64_STANDARD.encode(data) });
+            if self.command.batches_notes {
+                self.lookahead.append(agent, Content::CallBatch(vec![self.update(part)])).await;
+            } else {
+                self.append(part).await;
+            }
+        }
+    }
+
+    fn update(&self, part: Option<ResponsePart>) -> CallUpdate {
+        let CallNote { position, id, caller, .. } = self.claim.clone();
+        CallUpdate {
+            position,
+            id,
+            caller,
+            handler: self.command.span == CallSpan::Handler,
+            piece: None,
+            part,
         }
     }
 
@@ -192,6 +222,10 @@ impl<'a> Candidate<'a> {
         };
         self.lookahead.append(&self.elections.agent, content).await;
     }
+}
+
+async fn encode(response: RecordedResponse) -> Bytes {
+    buffer::process(response.body.len(), move || response.encode()).await
 }
 
 impl Drop for Candidate<'_> {

@@ -8,11 +8,12 @@ use tokio::sync::watch;
 
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{Splitter, StreamEnd, StreamHead};
+use crate::util::buffer::Buffer;
 
 #[derive(Debug, Default)]
 struct Committed {
     head: Option<StreamHead>,
-    body: Vec<u8>,
+    body: Buffer,
     is_complete: bool,
 }
 
@@ -44,7 +45,7 @@ impl StreamFeed {
             let added = body.get(committed.body.len()..).unwrap_or_default();
             let is_new = committed.head.is_none() || !added.is_empty();
             committed.head.get_or_insert_with(|| head.clone());
-            committed.body.extend_from_slice(added);
+            committed.body.push(added);
             is_new
         })
     }

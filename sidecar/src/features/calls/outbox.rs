@@ -26,6 +26,8 @@ pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) const ENTRY_BYTES: usize = 180 << 10;
 /// What an update counts toward that limit, besides its head and data.
 const UPDATE_BYTES: usize = 320;
+/// The most that is queued of one stream. The rest stays in the stream's own buffer.
+const UNSENT_BYTES: usize = ENTRY_BYTES / 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
@@ -55,7 +57,7 @@ struct Unsent {
 
 impl Unsent {
     fn is_urgent(&self) -> bool {
-        self.head.is_some() || self.last.is_some() || self.data.len() >= ENTRY_BYTES / 2
+        self.head.is_some() || self.last.is_some() || self.data.len() >= UNSENT_BYTES
     }
 }
 
@@ -199,17 +201,28 @@ impl OwnCall {
 }
 
 impl Registration<'_> {
-    /// Queues more of the body. Only the first piece has a `head`.
-    pub(super) fn push(&self, head: Option<&StreamHead>, data: &[u8], last: Option<LastPiece>) {
+    /// Waits until more can be queued. Cancel safe.
+    pub(super) async fn wait_for_room(&self) {
+        let is_full =
+            |call: &OwnCall| call.unsent.as_ref().is_some_and(|unsent| unsent.data.len() >= UNSENT_BYTES);
+        self.outbox.wait_for(|calls| !calls.get(&self.caller).is_some_and(is_full)).await;
+    }
+
+    /// Queues as much of `data` as there is room for, and returns how much. Only the first piece has a `head`. `last`
+    /// takes effect only with all of `data`.
+    pub(super) fn push(&self, head: Option<&StreamHead>, data: &[u8], last: Option<LastPiece>) -> usize {
+        let mut length = data.len();
         self.outbox.calls.send_modify(|calls| {
             let Some(call) = calls.get_mut(&self.caller) else { return };
             let unsent = call.unsent.get_or_insert_default();
             if let Some(head) = head {
                 unsent.head = Some(head.encode());
             }
-            unsent.data.extend_from_slice(data);
-            unsent.last = last;
+            length = length.min(UNSENT_BYTES - unsent.data.len());
+            unsent.data.extend_from_slice(&data[..length]);
+            unsent.last = if length == data.len() { last } else { None };
         });
+        length
     }
 
     /// Waits until the log has all that was queued.

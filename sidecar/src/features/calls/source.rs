@@ -6,6 +6,7 @@ use futures::stream::BoxStream;
 
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{Splitter, StreamEnd, StreamHead};
+use crate::util::buffer::Buffer;
 
 /// A stream's body. An error ends it, and is recorded in place of the response if no unit has arrived yet.
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes, RecordedResponse>>;
@@ -38,42 +39,44 @@ impl UpstreamResponse {
 pub(crate) struct UpstreamStream {
     pub(super) head: StreamHead,
     chunks: Chunks,
-    body: Vec<u8>,
+    body: Buffer,
     splitter: Splitter,
 }
 
 pub(super) enum Progress {
-    /// One or more complete units.
-    Units(Bytes),
+    /// There are more complete units.
+    Units,
     /// The whole response. It is a stream that begins with the units so far, unless there were none.
     End(RecordedResponse),
 }
 
 impl UpstreamStream {
     pub(crate) fn new(head: StreamHead, chunks: Chunks) -> Self {
-        Self { splitter: Splitter::new(head.unit), head, chunks, body: Vec::new() }
+        Self { splitter: Splitter::new(head.unit), head, chunks, body: Buffer::default() }
     }
 
-    /// Waits for the next units. Do not call it again after the end.
+    /// The complete units so far.
+    pub(super) fn units(&self) -> &[u8] {
+        &self.body[..self.splitter.consumed()]
+    }
+
+    /// Waits for the next units. Do not call it again after the end. Cancel safe.
     pub(super) async fn read(&mut self) -> Progress {
         let start = self.splitter.consumed();
-        let end = loop {
+        let (end, length) = loop {
             match self.chunks.next().await {
-                Some(Ok(chunk)) => self.body.extend_from_slice(&chunk),
+                Some(Ok(chunk)) => self.body.push(&chunk),
                 Some(Err(failure)) if start == 0 => return Progress::End(failure),
-                Some(Err(_)) => {
-                    // Half a line of JSON would fail in the client's parser, and hide the cause.
-                    self.body.truncate(start);
-                    break StreamEnd::Broken;
-                }
-                None => break StreamEnd::Complete,
+                // Half a line of JSON would fail in the client's parser, and hide the cause.
+                Some(Err(_)) => break (StreamEnd::Broken, start),
+                None => break (StreamEnd::Complete, self.body.len()),
             }
             while self.splitter.next_unit(&self.body).is_some() {}
             if self.splitter.consumed() > start {
-                return Progress::Units(Bytes::copy_from_slice(&self.body[start..self.splitter.consumed()]));
+                return Progress::Units;
             }
         };
-        let body = std::mem::take(&mut self.body);
-        Progress::End(RecordedResponse::of_stream(self.head.clone(), body.into(), end))
+        let body = std::mem::take(&mut self.body).freeze().slice(..length);
+        Progress::End(RecordedResponse::of_stream(self.head.clone(), body, end))
     }
 }

@@ -179,7 +179,7 @@ impl Ledger {
         // An entry is new to a command only once, and may be about several of its calls.
         let mut by_command: BTreeMap<Position, Vec<CallUpdate>> = BTreeMap::new();
         for update in batch {
-            self.added_bytes += update.piece.as_ref().map_or(0, |piece| piece.data.len());
+            self.added_bytes += update.data_length();
             by_command.entry(update.position).or_default().push(update);
         }
         for (command, updates) in by_command {
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
     use crate::log::NewEntry;
     use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse};
-    use crate::protocol::calls::records::{Lookup, MAX_COMMAND_BYTES};
+    use crate::protocol::calls::records::{Lookup, MAX_COMMAND_BYTES, OLD_MAX_COMMAND_BYTES};
     use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
     use crate::protocol::note::{CallId, EndedHandlers, LastPiece, ResponsePart, StreamPiece, StreamStop};
 
@@ -319,7 +319,7 @@ mod tests {
         let head = StreamHead { status: 200, headers: vec![], unit: Unit::Line };
         let head = (offset == 0).then(|| BASE64_STANDARD.encode(head.encode()));
         let piece = Some(StreamPiece { head, offset, data: BASE64_STANDARD.encode(data), last });
-        CallUpdate { position: COMMAND, id: id(), caller: caller.into(), handler: false, piece }
+        CallUpdate { position: COMMAND, id: id(), caller: caller.into(), handler: false, piece, part: None }
     }
 
     fn piece(caller: &str, offset: usize, data: &str, last: Option<LastPiece>) -> Content {
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn only_unfinished_streams_count_toward_a_commands_limit_with_their_whole_size() {
-        let data = "1".repeat(MAX_RESPONSE_BYTES);
+        let data = "1".repeat(MAX_COMMAND_BYTES / 4);
         for (last, refused) in [(COMPLETE, 0), (None, 2)] {
             let streams = (0..5).map(|occurrence| CallUpdate {
                 id: CallId { occurrence, ..id() },
@@ -420,10 +420,19 @@ mod tests {
     }
 
     #[test]
-    fn responses_beyond_a_commands_limit_are_dropped() {
-        let data = vec![0; MAX_COMMAND_BYTES / 2];
-        let parts = (0..3).map(|index| call(COMMAND, "a", Some((index, 4, &data))));
-        assert_eq!(result(parts), Lookup::Response(Bytes::new()));
+    fn responses_beyond_the_limit_of_their_kind_of_note_are_dropped() {
+        let in_batch = |note| {
+            let Content::Call(CallNote { part, .. }) = note else { panic!("not a call") };
+            Content::CallBatch(vec![CallUpdate { piece: None, part, ..update("a", 0, "", None) }])
+        };
+        for (is_batched, limit) in [(false, OLD_MAX_COMMAND_BYTES), (true, MAX_COMMAND_BYTES)] {
+            let kind = |note| if is_batched { in_batch(note) } else { note };
+            let first = kind(call(COMMAND, "a", Some((0, 2, &vec![0; limit - 1]))));
+            for (last, expected) in [(&b"1"[..], limit), (b"12", 0)] {
+                let found = result([first.clone(), kind(call(COMMAND, "a", Some((1, 2, last))))]);
+                assert!(matches!(found, Lookup::Response(encoded) if encoded.len() == expected));
+            }
+        }
     }
 
     #[test]

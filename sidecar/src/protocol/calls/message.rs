@@ -1,6 +1,6 @@
 //! What the log holds of a call: a hash of the request, and the whole response.
 
-use std::io::Read;
+use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use decree_wire::position::{Incarnation, Position};
@@ -10,19 +10,33 @@ use sha2::{Digest, Sha256};
 
 use super::stream::{StreamEnd, StreamHead, Unit};
 use crate::protocol::note::CallId;
+use crate::util::buffer::Buffer;
 use crate::util::multipart;
 
 /// Limit on the body of a recorded response.
-pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// That limit for a command below protocol level 22.
+pub(crate) const OLD_MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// Leaves room for the largest headers that the HTTP client accepts.
-const MAX_DECODED_BYTES: u64 = MAX_RESPONSE_BYTES as u64 + (1 << 20);
+const HEADER_ROOM: usize = 1 << 20;
 const COMPRESSION_LEVEL: i32 = 1;
 /// The first byte of a response that was recorded as a stream. Version 1 has no such byte: it is a zstd frame.
 const STREAM_VERSION: u8 = 2;
 
-/// Whether an encoded response is a stream, which sidecars below protocol level 22 cannot decode.
-pub(crate) fn is_stream(encoded: &[u8]) -> bool {
+fn is_stream(encoded: &[u8]) -> bool {
     encoded.first() == Some(&STREAM_VERSION)
+}
+
+/// Whether sidecars below protocol level 22 cannot decode an encoded response.
+pub(crate) fn is_stream_or_large(encoded: &[u8]) -> bool {
+    is_stream(encoded) || decoded_size(encoded) > OLD_MAX_RESPONSE_BYTES + HEADER_ROOM
+}
+
+/// The size that an encoded response declares for itself, or 0.
+pub(crate) fn decoded_size(encoded: &[u8]) -> usize {
+    let frame = &encoded[usize::from(is_stream(encoded))..];
+    let declared = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
+    usize::try_from(declared.unwrap_or_default()).unwrap_or(usize::MAX)
 }
 
 /// Identifies equal requests. Headers are left out, because clients put versions, timeouts and trace IDs there.
@@ -73,16 +87,18 @@ fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> String {
     format!("{:.32x}", hash.finalize())
 }
 
-/// The response to a call, or the sidecar's error in its place. It is stored with postcard, so the fields are a format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The response to a call, or the sidecar's error in its place.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordedResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, Bytes)>,
     pub(crate) body: Bytes,
-    /// Set if it was recorded as a stream. Version 2 stores this after the other fields.
-    #[serde(skip)]
+    /// Set if it was recorded as a stream.
     pub(crate) stream: Option<Streamed>,
 }
+
+/// What postcard stores of a response: the status, the headers and the body. Version 2 adds [`Streamed`].
+type Layout<'a> = (u16, Vec<(String, Bytes)>, &'a [u8]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Streamed {
@@ -114,29 +130,55 @@ impl RecordedResponse {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        // No step can fail on bytes in memory.
-        let (version, plain) = match self.stream {
-            Some(stream) => (&[STREAM_VERSION][..], postcard::to_stdvec(&(self, stream))),
-            None => (&[][..], postcard::to_stdvec(self)),
-        };
-        let compressed =
-            zstd::bulk::compress(&plain.unwrap_or_default(), COMPRESSION_LEVEL).unwrap_or_default();
-        [version, &compressed[..]].concat().into()
+        encode(self.status, &self.headers, &self.body, self.stream)
     }
 
     pub(crate) fn decode(encoded: &[u8]) -> Option<Self> {
-        if !is_stream(encoded) {
-            return postcard::from_bytes(&decompress(encoded)?).ok();
-        }
-        let (response, stream): (Self, Streamed) = postcard::from_bytes(&decompress(&encoded[1..])?).ok()?;
-        Some(Self { stream: Some(stream), ..response })
+        let is_stream = is_stream(encoded);
+        let plain = decompress(&encoded[usize::from(is_stream)..], decoded_size(encoded))?;
+        let ((status, headers, body), rest): (Layout<'_>, _) = postcard::take_from_bytes(&plain).ok()?;
+        let stream = if is_stream { Some(postcard::from_bytes(rest).ok()?) } else { None };
+        Some(Self { status, headers, body: plain.slice_ref(body), stream })
     }
 }
 
-fn decompress(compressed: &[u8]) -> Option<Vec<u8>> {
-    let mut plain = Vec::new();
-    zstd::Decoder::with_buffer(compressed).ok()?.take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
-    Some(plain)
+/// Encodes a stream without taking its body.
+pub(super) fn encode_stream(head: &StreamHead, body: &[u8], end: StreamEnd) -> Bytes {
+    encode(head.status, &head.headers, body, Some(Streamed { unit: head.unit, end }))
+}
+
+fn encode(status: u16, headers: &[(String, Bytes)], body: &[u8], stream: Option<Streamed>) -> Bytes {
+    // No step can fail, because a buffer takes every write.
+    let head = postcard::to_stdvec(&(status, headers, body.len())).unwrap_or_default();
+    let tail = stream.and_then(|stream| postcard::to_stdvec(&stream).ok()).unwrap_or_default();
+    let mut out = Buffer::default();
+    if stream.is_some() {
+        out.push(&[STREAM_VERSION]);
+    }
+    compress([&head, body, &tail], out).map(Buffer::freeze).unwrap_or_default()
+}
+
+fn compress(parts: [&[u8]; 3], out: Buffer) -> io::Result<Buffer> {
+    let mut encoder = zstd::Encoder::new(out, COMPRESSION_LEVEL)?;
+    encoder.set_pledged_src_size(Some(parts.iter().map(|part| part.len() as u64).sum()))?;
+    for part in parts {
+        encoder.write_all(part)?;
+    }
+    encoder.finish()
+}
+
+fn decompress(compressed: &[u8], declared_size: usize) -> Option<Bytes> {
+    let limit = MAX_RESPONSE_BYTES + HEADER_ROOM;
+    let mut plain = Buffer::default();
+    plain.reserve(declared_size.min(limit));
+    let mut decoder = zstd::Decoder::with_buffer(compressed).ok()?.take(limit as u64);
+    let mut piece = vec![0; declared_size.clamp(1 << 10, 64 << 10)];
+    loop {
+        match decoder.read(&mut piece).ok()? {
+            0 => return Some(plain.freeze()),
+            read => plain.push(&piece[..read]),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -156,7 +198,7 @@ mod tests {
         let response = RecordedResponse::whole(200, vec![("a".into(), "b".into())], "hi".into());
         let stored = zstd::bulk::compress(b"\xc8\x01\x01\x01a\x01b\x02hi", 3).unwrap();
         assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
-        assert_eq!(RecordedResponse::decode(&response.encode()), Some(response));
+        assert_eq!(zstd::decode_all(&response.encode()[..]).unwrap(), zstd::decode_all(&stored[..]).unwrap());
     }
 
     #[test]
@@ -180,8 +222,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_response_beyond_the_old_limit_needs_the_new_level() {
+        for (size, is_large) in [(OLD_MAX_RESPONSE_BYTES, false), (MAX_RESPONSE_BYTES, true)] {
+            let response = RecordedResponse::whole(200, vec![], vec![1; size].into());
+            let encoded = response.encode();
+            assert_eq!(is_stream_or_large(&encoded), is_large);
+            assert!(RecordedResponse::decode(&encoded) == Some(response));
+        }
+    }
+
+    #[test]
     fn an_empty_or_oversized_record_is_not_decoded() {
-        let oversized = RecordedResponse::whole(200, vec![], vec![0; 6 << 20].into());
+        let oversized =
+            RecordedResponse::whole(200, vec![], vec![0; MAX_RESPONSE_BYTES + HEADER_ROOM].into());
         assert_eq!(
             [RecordedResponse::decode(b""), RecordedResponse::decode(&oversized.encode())],
             [None, None]

@@ -19,18 +19,21 @@ use bytes::Bytes;
 use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 
-use super::message::{MAX_RESPONSE_BYTES, RecordedResponse};
+use super::message::{MAX_RESPONSE_BYTES, encode_stream};
 use super::span::CallSpan;
 use super::stream::{StreamEnd, StreamHead};
 use crate::protocol::note::{CallId, CallNote, CallUpdate, ResponsePart, StreamPiece, StreamStop};
+use crate::util::buffer::Buffer;
 
-/// Limit on the encoded responses of one command. A replica holds them in memory together.
-pub(crate) const MAX_COMMAND_BYTES: usize = 16 << 20;
+/// Limit on the encoded responses of one command. They must fit in a snapshot's record, beside the largest command.
+pub(crate) const MAX_COMMAND_BYTES: usize = 20 << 20;
+/// That limit below protocol level 22, where a response's parts are in [`CallNote`]s.
+pub(crate) const OLD_MAX_COMMAND_BYTES: usize = 16 << 20;
 /// How much log time a caller has to answer a challenge. A single claim never takes a call over, because the caller
 /// cannot renew its own while the log is unavailable.
 const CHALLENGE_MS: i64 = 2500;
 
-/// The encoded responses to a command's calls. An empty one exceeded [`MAX_COMMAND_BYTES`].
+/// The encoded responses to a command's calls. An empty one exceeded the limit on their size.
 pub(crate) type Responses = BTreeMap<CallId, Bytes>;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -58,12 +61,12 @@ pub(crate) struct Claim {
 pub(crate) struct OpenStream {
     pub(crate) caller: String,
     pub(crate) head: StreamHead,
-    pub(crate) body: Vec<u8>,
+    pub(crate) body: Buffer,
 }
 
 impl OpenStream {
     fn encode(&self, end: StreamEnd) -> Bytes {
-        RecordedResponse::of_stream(self.head.clone(), Bytes::copy_from_slice(&self.body), end).encode()
+        encode_stream(&self.head, &self.body, end)
     }
 }
 
@@ -83,7 +86,7 @@ pub(crate) struct CommandRecords {
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
     /// The number of parts and their data, for each incomplete response and its caller.
-    parts: BTreeMap<(CallId, String), (u32, Vec<u8>)>,
+    parts: BTreeMap<(CallId, String), (u32, Buffer)>,
     streams: BTreeMap<CallId, OpenStream>,
     responses: Responses,
     pub(crate) bytes: usize,
@@ -152,20 +155,20 @@ impl CommandRecords {
         self.last_call_note = Some(entry.position);
         match part {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
-            Some(_) if self.streams.contains_key(&id) => {}
-            Some(part) => self.add_part(id, caller, part),
+            Some(part) => self.add_part(id, caller, part, OLD_MAX_COMMAND_BYTES),
             None => self.add_claim(id, caller, entry),
         }
     }
 
     pub(crate) fn add_update(&mut self, update: CallUpdate, entry: &Entry) {
-        let CallUpdate { id, caller, handler, piece, .. } = update;
+        let CallUpdate { id, caller, handler, piece, part, .. } = update;
         let span = if handler { CallSpan::Handler } else { CallSpan::Response };
         self.last_call_note = Some(entry.position);
-        match piece {
+        match (piece, part) {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
-            Some(piece) => self.add_piece(id, caller, piece, entry.position),
-            None => self.add_claim(id, caller, entry),
+            (Some(piece), _) => self.add_piece(id, caller, piece, entry.position),
+            (None, Some(part)) => self.add_part(id, caller, part, MAX_COMMAND_BYTES),
+            (None, None) => self.add_claim(id, caller, entry),
         }
     }
 
@@ -200,7 +203,8 @@ impl CommandRecords {
                 self.responses.insert(id, Bytes::new());
                 return;
             }
-            self.streams.insert(id.clone(), OpenStream { caller: caller.clone(), head, body: Vec::new() });
+            self.streams
+                .insert(id.clone(), OpenStream { caller: caller.clone(), head, body: Buffer::default() });
         }
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| stream.caller == caller) else { return };
         // A retried append can repeat data. There is a gap only if the log has lost an entry.
@@ -213,7 +217,7 @@ impl CommandRecords {
         {
             return self.end_stream(id, StreamEnd::Broken);
         }
-        stream.body.extend_from_slice(added);
+        stream.body.push(added);
         self.bytes += added.len();
         let Some(last) = piece.last else { return self.grant(id, caller, at) };
         self.bytes -= stream.body.len().saturating_sub(last.stored);
@@ -233,7 +237,11 @@ impl CommandRecords {
         }
     }
 
-    fn add_part(&mut self, id: CallId, caller: String, ResponsePart { index, count, data }: ResponsePart) {
+    fn add_part(&mut self, id: CallId, caller: String, part: ResponsePart, limit: usize) {
+        let ResponsePart { index, count, data } = part;
+        if self.streams.contains_key(&id) {
+            return;
+        }
         let key = (id, caller);
         let (received, encoded) = self.parts.entry(key.clone()).or_default();
         // A retried append can repeat a part.
@@ -242,16 +250,16 @@ impl CommandRecords {
         }
         let Ok(data) = BASE64_STANDARD.decode(data) else { return };
         self.bytes += data.len();
-        if self.bytes > MAX_COMMAND_BYTES {
-            encoded.clear();
+        if self.bytes > limit {
+            *encoded = Buffer::default();
         } else {
-            encoded.extend(data);
+            encoded.push(&data);
             *received += 1;
             if *received < count {
                 return;
             }
         }
-        let response = self.parts.remove(&key).map(|(_, encoded)| encoded.into()).unwrap_or_default();
+        let response = self.parts.remove(&key).map(|(_, encoded)| encoded.freeze()).unwrap_or_default();
         self.responses.insert(key.0, response);
     }
 }

@@ -15,7 +15,8 @@
 //! - At a quiet point, nothing is in flight and no later command has started. These entries need one: a command without
 //!   a key, settings, the start of the class's own snapshot, and a handover's `Begin`. New settings can change how keys
 //!   are derived, so old and new keys never overlap.
-//! - Running ahead is bounded. If outcomes raise the queue to 64 MiB, only the oldest command may start.
+//! - Running ahead is bounded. If outcomes raise the queue to 64 MiB, or the space for large bodies is short, only the
+//!   oldest command may start.
 //! - A class with keys cannot hand over before a blocked command, because later commands may have been acknowledged.
 //!
 //! The other parts are in `replica`:

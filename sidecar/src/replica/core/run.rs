@@ -30,6 +30,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) overlap_until: Option<Position>,
     /// A running command keeps being refused or is overdue, so nothing that can be postponed should wait for it.
     pub(crate) is_key_blocked: bool,
+    /// There is little room for the bodies of further commands, so only the oldest one may start.
+    pub(crate) is_short_of_space: bool,
 }
 
 impl Conditions<'_> {

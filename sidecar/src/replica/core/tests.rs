@@ -99,6 +99,7 @@ impl Fixture {
             overlap_from: Some(Position(0)),
             overlap_until: None,
             is_key_blocked: false,
+            is_short_of_space: false,
             skips: &self.skips,
             attempts: &self.attempts,
             is_in_doubt: self.is_in_doubt,

@@ -16,17 +16,25 @@ use crate::replica::schema::{ApplyResult, EarlyResult};
 const MARKER_FORMAT: u8 = 1;
 
 impl Journal {
-    /// Writes results in one atomic batch. The delivery intent stays open.
+    /// Writes each result atomically with its marker. The delivery intent stays open.
     pub(crate) fn record_early(&self, results: impl Iterator<Item = EarlyResult>) -> Result<(), Error> {
-        self.write(|batch| {
-            for EarlyResult { entry, outcome } in results {
-                let marker =
-                    postcard::to_extend(&entry, vec![MARKER_FORMAT]).map_err(Error::during("write"))?;
-                batch.insert(Key::marker(entry.position), &marker);
-                batch.insert(entry.position, &ApplyResult::Applied(outcome).encode());
-            }
-            Ok(())
-        })
+        let mut results = results.peekable();
+        while results.peek().is_some() {
+            self.write(|batch| {
+                while !batch.is_full()
+                    && let Some(EarlyResult { entry, outcome }) = results.next()
+                {
+                    let marker =
+                        postcard::to_extend(&entry, vec![MARKER_FORMAT]).map_err(Error::during("write"))?;
+                    batch.insert(Key::marker(entry.position), &marker);
+                    let result = ApplyResult::Applied(outcome);
+                    let (head, body) = result.encode_parts();
+                    batch.insert_parts(entry.position, &head, body);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 
     pub(crate) fn early_results(&self) -> Result<Vec<EarlyResult>, Error> {

@@ -41,7 +41,7 @@ impl Journal {
     /// one. The open delivery ends once the last entry is written.
     ///
     /// An entry at which results expire is written alone. What expires therefore does not depend on how a replica groups
-    /// its entries.
+    /// its entries. A large result also ends the batch, which holds a copy of it.
     pub(crate) fn record(
         &self,
         entries: &[Applied],
@@ -52,20 +52,20 @@ impl Journal {
         let mut count = 0;
         for applied in entries {
             let entry = &applied.entry;
-            let result = applied.result.as_ref().map(ApplyResult::encode);
+            let result = applied.result.as_ref().map(ApplyResult::encode_parts);
             let bounds = entry.settings.log.dedup;
             let mut kept = checkpoint.kept;
             kept.count += u64::from(result.is_some());
-            kept.bytes += result.as_ref().map_or(0, |result| result.len() as u64);
+            kept.bytes += result.as_ref().map_or(0, |(head, body)| (head.len() + body.len()) as u64);
             let expires_results = exceeds(kept, bounds, slack(bounds.outcomes));
-            if count > 0 && expires_results {
+            if count > 0 && (expires_results || batch.is_full()) {
                 break;
             }
             count += 1;
             checkpoint.kept = kept;
             checkpoint.floor = entry.floor;
-            if let Some(result) = &result {
-                batch.insert(entry.position(), result);
+            if let Some((head, body)) = &result {
+                batch.insert_parts(entry.position(), head, body);
             }
             put_log_state(&mut batch, applied, update)?;
             if expires_results {

@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::damage::DamageFlag;
 use super::error::Error;
+use crate::util::buffer::{Buffer, SMALL_BYTES};
 
 /// The file name within the journal's directory.
 pub(super) const NAME: &str = "rows";
@@ -32,6 +33,7 @@ const CHANGE_HEADER_BYTES: u64 = 16 + 4;
 pub(super) const MIN_GARBAGE_BYTES: u64 = 8 << 20;
 /// The size at which a bulk write starts a new batch.
 const FULL_BATCH_BYTES: usize = 256 << 10;
+const READ_BYTES: usize = 64 << 10;
 
 /// The position of a result, that of its marker, or the name of a state row. They sort in that order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,19 +76,45 @@ impl Default for Batch {
 
 impl Batch {
     pub(super) fn insert(&mut self, key: impl Into<Key>, value: &[u8]) {
-        self.0.put_u128(key.into().0);
+        self.insert_parts(key, value, &[]);
+    }
+
+    /// Inserts the value that consists of `head` and `body`.
+    pub(super) fn insert_parts(&mut self, key: impl Into<Key>, head: &[u8], body: &[u8]) {
+        self.begin_change(key.into(), head.len() + body.len());
+        self.0.put_slice(head);
+        self.0.put_slice(body);
+    }
+
+    /// Inserts a value for the caller to fill in.
+    fn insert_zeros(&mut self, key: Key, length: usize) -> &mut [u8] {
+        self.begin_change(key, length);
+        let start = self.0.len();
+        self.0.resize(start + length, 0);
+        &mut self.0[start..]
+    }
+
+    fn begin_change(&mut self, key: Key, length: usize) {
+        if length >= FULL_BATCH_BYTES {
+            // The next small change must not double a large frame.
+            self.0.reserve_exact(length + FULL_BATCH_BYTES);
+        }
+        self.0.put_u128(key.0);
         // `into_frame` refuses a length that does not fit.
-        self.0.put_u32(value.len() as u32);
-        self.0.put_slice(value);
+        self.0.put_u32(length as u32);
     }
 
     pub(super) fn remove(&mut self, key: impl Into<Key>) {
         self.insert(key, &[]);
     }
 
-    /// Takes the changes if there are enough for one step of a bulk write.
+    /// Whether there are enough changes for one step of a bulk write.
+    pub(super) fn is_full(&self) -> bool {
+        self.0.len() >= FULL_BATCH_BYTES
+    }
+
     pub(super) fn take_if_full(&mut self) -> Option<Self> {
-        (self.0.len() >= FULL_BATCH_BYTES).then(|| std::mem::take(self))
+        self.is_full().then(|| std::mem::take(self))
     }
 
     fn into_frame(mut self) -> io::Result<Vec<u8>> {
@@ -187,11 +215,24 @@ impl Rows {
     }
 
     pub(super) fn read(&self, location: Location) -> Result<Bytes, Error> {
-        let mut value = vec![0; location.length as usize];
-        let read =
-            self.file.read_exact_at(&mut value, location.offset).and_then(|()| location.verify(&value));
-        read.map_err(Error::reading("read")).inspect_err(|error| self.damage.observe(error))?;
-        Ok(value.into())
+        let read = self.read_value(location).and_then(|value| location.verify(&value).map(|()| value));
+        read.map_err(Error::reading("read")).inspect_err(|error| self.damage.observe(error))
+    }
+
+    fn read_value(&self, Location { offset, length, .. }: Location) -> io::Result<Bytes> {
+        let length = length as usize;
+        let mut piece = vec![0; length.min(READ_BYTES)];
+        if length <= SMALL_BYTES {
+            return self.file.read_exact_at(&mut piece, offset).map(|()| piece.into());
+        }
+        let mut value = Buffer::default();
+        value.reserve(length);
+        while value.len() < length {
+            piece.truncate(length - value.len());
+            self.file.read_exact_at(&mut piece, offset + value.len() as u64)?;
+            value.push(&piece);
+        }
+        Ok(value.freeze())
     }
 
     /// The results in `range`, in order.
@@ -249,17 +290,15 @@ impl Rows {
         let file = File::options().create(true).truncate(true).read(true).write(true).open(path)?;
         let mut copy = Self { damage: self.damage.clone(), ..Self::empty(file) };
         let mut batch = Batch::default();
-        let mut value = Vec::new();
         // Results lie in the file in about the order of their keys, so most reads hit the buffer.
-        let mut reader = BufReader::with_capacity(64 << 10, &*self.file);
+        let mut reader = BufReader::with_capacity(READ_BYTES, &*self.file);
         let mut offset = reader.stream_position()?;
         for (key, location) in &self.index {
-            value.resize(location.length as usize, 0);
             reader.seek_relative(location.offset.cast_signed() - offset.cast_signed())?;
-            reader.read_exact(&mut value)?;
-            location.verify(&value)?;
+            let value = batch.insert_zeros(*key, location.length as usize);
+            reader.read_exact(value)?;
+            location.verify(value)?;
             offset = location.offset + u64::from(location.length);
-            batch.insert(*key, &value);
             batch.take_if_full().map_or(Ok(()), |full| copy.append(full))?;
         }
         copy.append(batch)?;

@@ -16,6 +16,7 @@ use crate::proposal::{ProposalResponse, StreamedResponse};
 use crate::server::body::{self, BodyBudget};
 use crate::server::problem::Problem;
 use crate::server::response::{abort, respond};
+use crate::util::buffer::SMALL_BYTES;
 
 /// The end of the recorded body, which the client had not received when it was recorded.
 struct Remainder {
@@ -61,7 +62,12 @@ async fn remainder(
 ) -> Option<Remainder> {
     let outcome = proposal.await.ok()?.outcome?;
     let offset = sent.load(Ordering::Relaxed);
-    // A copy, because a slice would keep the whole body in memory.
-    let bytes = budget.reserve_bytes(Bytes::copy_from_slice(outcome.body.get(offset..)?))?;
+    let unsent = outcome.body.get(offset..)?;
+    let bytes = if unsent.len() <= SMALL_BYTES {
+        // A slice would keep the whole body, and count as little.
+        Bytes::copy_from_slice(unsent)
+    } else {
+        budget.reserve_bytes(outcome.body.clone())?.slice(offset..)
+    };
     Some(Remainder { offset, bytes, is_stopped: outcome.is_stopped_stream() })
 }

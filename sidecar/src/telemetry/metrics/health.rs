@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 
 use super::unsigned_gauge;
 use crate::backend::raft::member::LocalMember;
+use crate::util::buffer::{self, Usage};
 
 pub(crate) fn register_troubles(registry: &mut Registry, troubles: Vec<Trouble>) {
     let family = Family::<[(&'static str, String); 1], Gauge>::default();
@@ -16,6 +17,20 @@ pub(crate) fn register_troubles(registry: &mut Registry, troubles: Vec<Trouble>)
         family.get_or_create(&[("reason", trouble.reason)]).set(1);
     }
     registry.register("decree_trouble", "1 for each reason in the troubles of the sidecar's status", family);
+}
+
+pub(crate) fn register_buffers(registry: &mut Registry) {
+    let Usage { in_memory, spooled } = buffer::usage();
+    registry.register(
+        "decree_buffered_bytes",
+        "Size of the large responses and recorded calls in the sidecar's memory",
+        unsigned_gauge(in_memory as u64),
+    );
+    registry.register(
+        "decree_spooled_bytes",
+        "Size of the large responses and recorded calls that the sidecar keeps on its volume",
+        unsigned_gauge(spooled as u64),
+    );
 }
 
 pub(crate) fn register_replica(registry: &mut Registry, is_disputed: bool, log_time_lead_ms: u64) {

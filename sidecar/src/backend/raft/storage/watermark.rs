@@ -9,14 +9,11 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::{Trouble, reason};
 
-use crate::util::space::cache_near;
+use crate::util::space::{RESERVE, RESERVE_DIVISOR, cache_near};
 use crate::util::task::spawn_blocking;
 
 pub use crate::util::space::{Space, VolumeLimit};
 
-/// The space to keep free: `RESERVE` bytes, or the fraction given by the divisor below if that is less.
-const RESERVE: u64 = 128 << 20;
-const RESERVE_DIVISOR: u64 = 8;
 /// Reported free space is rounded down to steps, because each change to the message causes a status write.
 const STEPS: u64 = 64;
 const MIN_STEP: u64 = 1 << 20;
@@ -122,7 +119,7 @@ impl DiskMonitor {
             match (self.for_proposals(), available.exceeds(RESERVE * 2, RESERVE_DIVISOR / 2)) {
                 (Err(full), _) => (reason::VOLUME_FULL, full),
                 (Ok(()), false) => {
-                    let reserve = RESERVE.min(self.space().size / RESERVE_DIVISOR);
+                    let reserve = self.space().reserve();
                     let why = format!("New entries will be rejected when only {} MiB remain", reserve >> 20);
                     (reason::VOLUME_NEARLY_FULL, self.message(&why))
                 }

@@ -112,8 +112,9 @@ impl Overlap {
         {
             let position = *next.key();
             let entry = next.get();
-            let is_too_far =
-                self.bytes >= 2 * MAX_BYTES || conditions.overlap_until.is_some_and(|last| position > last);
+            let is_too_far = self.bytes >= 2 * MAX_BYTES
+                || conditions.is_short_of_space
+                || conditions.overlap_until.is_some_and(|last| position > last);
             if position < from
                 || is_too_far && position != first.position()
                 || self.returned.contains(&position)

@@ -55,6 +55,7 @@ struct Fixture {
     overlap_from: Option<Position>,
     overlap_until: Option<Position>,
     is_key_blocked: bool,
+    is_short_of_space: bool,
     /// The positions of the recorded entries that later commands did not wait for.
     overtaken: Vec<u64>,
     running: BTreeMap<u64, Arc<Decided>>,
@@ -75,6 +76,7 @@ impl Fixture {
             overlap_from: Some(Position(0)),
             overlap_until: None,
             is_key_blocked: false,
+            is_short_of_space: false,
             overtaken: Vec::new(),
             running: BTreeMap::new(),
             applied: Vec::new(),
@@ -130,6 +132,7 @@ impl Fixture {
             overlap_from: self.overlap_from,
             overlap_until: self.overlap_until,
             is_key_blocked: self.is_key_blocked,
+            is_short_of_space: self.is_short_of_space,
         });
         let mut performed = Vec::new();
         while let Some(effect) = self.core.take_effect() {
@@ -247,6 +250,16 @@ fn a_snapshot_gives_way_to_a_blocked_key_and_stays_overtaken_in_the_next_pass() 
     assert_eq!(second.finish(1).step(), ["record [1]"]);
     assert_eq!(second.step(), ["record [2]", "Capture"]);
     assert!(first.overtaken.contains(&2) && second.overtaken.contains(&2));
+}
+
+#[test]
+fn only_the_oldest_command_starts_while_space_is_short() {
+    let mut fixture = Fixture::new(8, commands("abcd"));
+    fixture.is_short_of_space = true;
+    assert_eq!(fixture.step(), ["start [1]"]);
+    assert_eq!(fixture.finish(1).step(), ["record [1]", "start [2]"]);
+    fixture.is_short_of_space = false;
+    assert_eq!(fixture.step(), ["start [3, 4]"]);
 }
 
 #[test]

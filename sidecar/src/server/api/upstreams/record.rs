@@ -11,8 +11,10 @@ use bytes::Bytes;
 use decree_wire::attributes::header::IDEMPOTENCY_KEY;
 use decree_wire::hook::{ACCEPT_STREAM_HEADER, STREAM_HEADER};
 use decree_wire::record::MAX_VALUE;
+use decree_wire::settings::STREAMED_CALLS_LEVEL;
 use decree_wire::shown::truncate;
 use futures::{StreamExt, stream};
+use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Body as _;
@@ -30,6 +32,7 @@ use crate::server::listener::WritePause;
 use crate::server::problem::Problem;
 use crate::server::response::abort;
 use crate::upstream::Error;
+use crate::util::buffer::{self, Buffer};
 
 /// Limit on a whole call, unless the upstream's timeout is longer. A stream that never ends would stop the class.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -46,20 +49,11 @@ pub(super) async fn call(
     let (mut parts, body) = request.into_parts();
     // A hook orders each read of a response, which it can do only for some clients.
     let accepts_stream = parts.headers.remove(ACCEPT_STREAM_HEADER).is_some() || !command.has_hook;
-    // Not from the budget for bodies. The commands that wait behind this one can exhaust it in one replica alone.
-    let body = timeout(BODY_TIMEOUT, to_bytes(body, MAX_VALUE)).await.map_err(|_| body_timeout())?;
-    let body = body.map_err(|error| {
-        Problem::bad_request(format!("cannot read the request's body of at most {MAX_VALUE} bytes: {error}"))
-    })?;
+    let body = read_request(body).await?;
     let name = truncate(&destination.name);
-    let upstream = &destination.name;
-    let method = parts.method.as_str();
-    let target = &destination.target;
-    let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let of_parts =
-        content_type.and_then(|media| RequestHash::of_parts(upstream, method, target, media, &body));
+    let (hash, of_parts) = hash_request(&destination, &parts, body.clone()).await;
     let is_multipart = of_parts.is_some();
-    let hash = command.choose_hash(RequestHash::of(upstream, method, target, &body), of_parts);
+    let hash = command.choose_hash(hash, of_parts);
     let request = Request::from_parts(parts, body);
     let (feed, reader) = StreamFeed::new();
     let feed = accepts_stream.then_some(feed);
@@ -92,6 +86,47 @@ pub(super) async fn call(
     Ok(respond(response.status, response.headers, response.body.into()))
 }
 
+/// Not from the budget for commands' bodies. The commands that wait behind this one can exhaust that in one replica alone.
+async fn read_request(body: Body) -> Result<Bytes, Problem> {
+    let mut body = Limited::new(body, MAX_VALUE);
+    let mut buffer = Buffer::default();
+    let mut time_left = BODY_TIMEOUT;
+    loop {
+        // The wait for the spool is not the application's.
+        let started = Instant::now();
+        let Some(frame) = timeout(time_left, body.frame()).await.map_err(|_| body_timeout())? else {
+            return Ok(buffer.freeze());
+        };
+        time_left = time_left.saturating_sub(started.elapsed());
+        let frame = frame.map_err(|error| {
+            Problem::bad_request(format!(
+                "cannot read the request's body of at most {MAX_VALUE} bytes: {error}"
+            ))
+        })?;
+        buffer.append(frame.into_data().unwrap_or_default()).await;
+    }
+}
+
+/// The hash of a request's bytes, and that of its parts if it is a multipart request.
+async fn hash_request(
+    destination: &Destination,
+    parts: &Parts,
+    body: Bytes,
+) -> (RequestHash, Option<RequestHash>) {
+    let upstream = destination.name.clone();
+    let target = destination.target.clone();
+    let method = parts.method.clone();
+    let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
+    buffer::process(body.len(), move || {
+        let method = method.as_str();
+        let media = content_type.as_ref().and_then(|value| value.to_str().ok());
+        let of_parts =
+            media.and_then(|media| RequestHash::of_parts(&upstream, method, &target, media, &body));
+        (RequestHash::of(&upstream, method, &target, &body), of_parts)
+    })
+    .await
+}
+
 fn has_location(response: &RecordedResponse) -> bool {
     response.headers.iter().any(|(name, _)| location::HEADERS.contains(&name.as_str()))
 }
@@ -117,18 +152,18 @@ async fn call_upstream(
     };
     let may_stream = command.streams(&destination.name) && !body.is_end_stream();
     let head = if may_stream { stream_head(parts.status, &parts.headers) } else { None };
-    let mut chunks = read_chunks(destination, body, deadline, limit);
+    let mut chunks = read_chunks(destination, body, command.max_response_bytes(), deadline, limit);
     if let Some(head) = head {
         return UpstreamResponse::Stream(UpstreamStream::new(head, chunks));
     }
-    let mut body = Vec::new();
+    let mut body = Buffer::default();
     while let Some(chunk) = chunks.next().await {
         match chunk {
-            Ok(chunk) => body.extend_from_slice(&chunk),
+            Ok(chunk) => body.append(chunk).await,
             Err(failure) => return failure.into(),
         }
     }
-    RecordedResponse::whole(parts.status.as_u16(), recorded_headers(&parts.headers), body.into()).into()
+    RecordedResponse::whole(parts.status.as_u16(), recorded_headers(&parts.headers), body.freeze()).into()
 }
 
 /// Waits until the upstream is configured, and returns the limit on a whole call to it.
@@ -168,16 +203,22 @@ fn stream_head(status: StatusCode, headers: &HeaderMap) -> Option<StreamHead> {
     (head.encode().len() <= MAX_HEAD_BYTES).then_some(head)
 }
 
-/// Reads a body up to its size limit and the call's `deadline`, which is `limit` after its start.
-fn read_chunks(destination: Destination, body: Body, deadline: Instant, limit: Duration) -> Chunks {
-    let body = Limited::new(body, MAX_RESPONSE_BYTES);
+/// Reads a body up to `max_bytes` and the call's `deadline`, which is `limit` after its start.
+fn read_chunks(
+    destination: Destination,
+    body: Body,
+    max_bytes: usize,
+    deadline: Instant,
+    limit: Duration,
+) -> Chunks {
+    let body = Limited::new(body, max_bytes);
     let chunks = stream::unfold((destination, body), move |(destination, mut body)| async move {
         let frame = timeout_at(deadline, body.frame()).await;
         let chunk = match frame.unwrap_or_else(|_| Some(Err(Error::Timeout(limit).into())))? {
             Ok(frame) => Ok(frame.into_data().unwrap_or_default()),
             Err(error) => {
                 tracing::warn!(upstream = destination.name, %error, "the response to a recorded call broke off");
-                Err(recorded_problem(body_problem(&destination, &error)).await)
+                Err(recorded_problem(body_problem(&destination, &error, max_bytes)).await)
             }
         };
         Some((chunk, (destination, body)))
@@ -185,11 +226,13 @@ fn read_chunks(destination: Destination, body: Body, deadline: Instant, limit: D
     chunks.boxed()
 }
 
-fn body_problem(destination: &Destination, error: &BoxError) -> Problem {
+fn body_problem(destination: &Destination, error: &BoxError, max_bytes: usize) -> Problem {
     if error.is::<LengthLimitError>() {
         let name = truncate(&destination.name);
-        let detail =
-            format!("upstream {name} sent more than the {MAX_RESPONSE_BYTES} bytes that can be recorded");
+        let mut detail = format!("upstream {name} sent more than the {max_bytes} bytes that can be recorded");
+        if max_bytes < MAX_RESPONSE_BYTES {
+            detail += &format!("; protocol level {STREAMED_CALLS_LEVEL} allows {MAX_RESPONSE_BYTES}");
+        }
         return Problem::new(StatusCode::BAD_GATEWAY, "call-limit", "the response is too large", detail);
     }
     let mut causes = std::iter::successors(Some(&**error as &dyn std::error::Error), |error| error.source());
