@@ -355,6 +355,7 @@ impl Agent {
             troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));
         }
         troubles.extend(self.engine().and_then(|engine| engine.proposer.overload_warning()));
+        troubles.extend(self.0.features.scale.trouble());
         troubles.extend(self.engine().and_then(|engine| log_time::trouble(&engine.replica)));
         if let Some(member) = self.member() {
             member.add_troubles(&mut troubles);

@@ -11,6 +11,7 @@
 //! | Module | Role |
 //! | --- | --- |
 //! | `util` | Small helpers, including the clock and random IDs that the simulation replaces |
+//! | `scale` | How many commands may overlap, from which other limits follow |
 //! | [`log`] | The log trait and its conformance suite |
 //! | `protocol` | What agents write to the log for each other, and what follows from it |
 //! | [`hook`] | Installs the hooks for Python, Node and Java applications |
@@ -54,6 +55,7 @@ pub mod proposal;
 mod protocol;
 pub mod replica;
 pub mod runtime;
+mod scale;
 pub mod server;
 mod snapshot;
 pub mod telemetry;

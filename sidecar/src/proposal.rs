@@ -9,7 +9,7 @@ use decree_wire::command::{Identity, engine_source};
 use decree_wire::document::extensions::Overload;
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Position};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +19,7 @@ use crate::app::speed::Speed;
 use crate::log::Log;
 use crate::replica::ports::backpressure::Queues;
 use crate::replica::{self, KnownCommand, Progress};
+use crate::scale::Scale;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::trace::Tracing;
 
@@ -29,6 +30,7 @@ mod error;
 mod linger;
 mod own_commands;
 mod pending;
+mod places;
 mod queue;
 mod rate_limit;
 mod retry;
@@ -45,8 +47,9 @@ pub use error::Error;
 use linger::Linger;
 pub(crate) use own_commands::OwnCommands;
 use pending::PendingCommands;
+use places::Places;
 pub use queue::MAX_PENDING;
-use queue::{Queue, RESERVED_PENDING};
+use queue::Queue;
 pub(crate) use rate_limit::RateLimit;
 pub(crate) use write_gate::WriteGate;
 
@@ -137,8 +140,9 @@ pub struct Proposer {
     replica: replica::Handle,
     progress: watch::Receiver<Progress>,
     metrics: Metrics,
-    permits: Semaphore,
-    enriching: Semaphore,
+    scale: Scale,
+    places: Places,
+    enriching: Places,
     /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
     cancel_waits: CancellationToken,
     pending: PendingCommands,
@@ -184,10 +188,11 @@ impl Proposer {
             ),
             overload: watch::Sender::default().subscribe(),
             appended_end: AtomicU64::new(0),
+            scale: replica.log().scale(),
             replica,
             metrics,
-            permits: Semaphore::new(MAX_PENDING + RESERVED_PENDING),
-            enriching: Semaphore::new(MAX_ENRICHING),
+            places: Places::default(),
+            enriching: Places::default(),
             cancel_waits,
             pending: PendingCommands::default(),
             linger: Linger::default(),
@@ -255,7 +260,12 @@ impl Proposer {
     /// The number of pending proposals.
     #[must_use]
     pub fn outstanding(&self) -> usize {
-        MAX_PENDING + RESERVED_PENDING - self.permits.available_permits()
+        self.places.taken()
+    }
+
+    /// The limit on pending proposals, without the reserve.
+    pub(crate) fn max_pending(&self) -> usize {
+        MAX_PENDING + self.scale.extra()
     }
 
     fn default_source(&self) -> String {

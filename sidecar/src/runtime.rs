@@ -73,7 +73,7 @@ use crate::hook::Installed;
 use crate::hook::direct_calls::DirectCalls;
 use crate::server::body::BodyBudget;
 use crate::server::file_budget::FileBudget;
-use crate::server::listener::{Limits, serve};
+use crate::server::listener::{Limits, serve, serve_scaled};
 use crate::server::{admin, api, proxy};
 use crate::telemetry::metrics::Metrics;
 use crate::util::buffer;
@@ -86,6 +86,7 @@ pub mod heartbeat;
 mod lag;
 pub mod process;
 mod proxy_threads;
+mod resources;
 
 use proxy_threads::ProxyThreads;
 
@@ -99,6 +100,10 @@ const LEAVE_RESERVE: Duration = Duration::from_secs(10);
 
 /// Idle time before TCP keep-alive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
+
+/// Connections that wait to be accepted. After a pause, all overlapping commands make their calls at once, and one that
+/// does not fit tries again only a second later.
+const BACKLOG: i32 = 4096;
 
 const ENGINE: &str = "engine";
 /// Subdirectory of the state directory that holds this agent's counter and set updates.
@@ -230,13 +235,18 @@ async fn start_listeners(
     crate::hook::publish_proxy(&locations.run, locations.replicate, &agent.pod().ip);
     let socket_listener = listen_unix(&locations.socket())?;
     let local_limits = Limits::new(FileBudget::of_process().local_connections);
-    tasks.add("api", serve(api_listener, local, local_limits, stop.clone()));
-    tasks.add("socket", serve(socket_listener, socket, local_limits, stop.clone()));
+    let proxy_limits = Limits::new(FileBudget::of_process().connections);
+    let scaled = |per_command: usize| {
+        let scale = agent.features().scale.clone();
+        move || per_command * scale.extra()
+    };
+    tasks.add("api", serve_scaled(api_listener, local, local_limits, scaled(2), stop.clone()));
+    tasks.add("socket", serve_scaled(socket_listener, socket, local_limits, scaled(2), stop.clone()));
     tasks.add("health", serve(health_listener, health, Limits::new(admin::CONNECTIONS), stop.clone()));
     tasks.add_on(
         proxy_runtime,
         "replicate",
-        serve(proxy_listener, replicate, Limits::new(FileBudget::of_process().connections), stop.clone()),
+        serve_scaled(proxy_listener, replicate, proxy_limits, scaled(1), stop.clone()),
     );
     Ok(())
 }
@@ -306,6 +316,8 @@ fn finishes_streams(agent: &Agent, must_leave: bool) -> bool {
 
 async fn listen(address: SocketAddr) -> Result<impl Listener<Addr = SocketAddr>, Error> {
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+    rustix::net::listen(&listener, BACKLOG)
+        .map_err(|error| Error::Listen { address, source: error.into() })?;
     Ok(listener.tap_io(|connection| {
         // Send small stream events and the tail of a response without delay.
         let _ = connection.set_nodelay(true);

@@ -16,6 +16,7 @@ use prometheus_client::registry::Registry;
 use url::Url;
 
 use crate::config::watcher::LoadedExtensions;
+use crate::scale::Scale;
 
 mod breaker;
 mod client;
@@ -45,6 +46,7 @@ impl Upstreams {
         wanted: &[Settings],
         certificates: &BTreeMap<String, Tls>,
         mut loaded: LoadedExtensions,
+        scale: &Scale,
     ) {
         let mut current = self.0.write();
         let next = wanted.iter().map(|settings| {
@@ -56,7 +58,8 @@ impl Upstreams {
                 access_key: loaded.upstream_keys.remove(name),
             };
             let unchanged = current.get(name).map(|(old, _)| old).filter(|old| old.config == config);
-            let upstream = unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(config)));
+            let upstream =
+                unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(config, scale.clone())));
             (name.clone(), (upstream, loaded.upstream_headers.remove(name).unwrap_or_default()))
         });
         *current = next.collect();

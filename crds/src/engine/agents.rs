@@ -353,10 +353,10 @@ pub struct Replicate {
     #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
     pub store_headers: Vec<String>,
     /// Maximum number of commands with different keys that are applied at the same time. Set it if and only if
-    /// a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128.
-    /// Default: one command at a time. See docs/how-to/concurrency.md.
+    /// a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 1,024.
+    /// Above 128, new sidecars get a higher memory limit. Default: one command at a time. See docs/how-to/concurrency.md.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 128))]
+    #[schemars(range(min = 1, max = 1024))]
     pub concurrency: Option<i32>,
 }
 
@@ -517,10 +517,10 @@ pub struct Apply {
     pub batch: Option<Batch>,
     /// Maximum number of commands that are applied at the same time. It declares that commands with different values
     /// of the CloudEvents attribute `partitionkey` share no state. A command without one runs alone. Cannot be combined
-    /// with `batch`. Changes are recorded in the log and apply from that position. Range: 1 to 128. Default: one command
-    /// at a time.
+    /// with `batch`. Changes are recorded in the log and apply from that position. Range: 1 to 1,024. Above 128, new
+    /// sidecars get a higher memory limit. Default: one command at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 128))]
+    #[schemars(range(min = 1, max = 1024))]
     pub concurrency: Option<i32>,
     /// Up to 16 values that are put into the JSON payload of each command that this class proposes over HTTP, before it
     /// is ordered.

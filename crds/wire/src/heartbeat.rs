@@ -305,6 +305,8 @@ pub mod reason {
     pub const LAGGING: &str = "Lagging";
     /// Commands arrive faster than the application applies them, and clients go without a result.
     pub const OVERLOADED: &str = "Overloaded";
+    /// The sidecar's memory or open file limit allows fewer overlapping commands than `concurrency`.
+    pub const CONCURRENCY_REDUCED: &str = "ConcurrencyReduced";
     /// The command in delivery is waiting for a recorded call.
     pub const WAITING_FOR_CALL: &str = "WaitingForCall";
     /// The application rejects a command because its recorded call failed. The command is retried without limit.

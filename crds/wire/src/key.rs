@@ -28,7 +28,10 @@ use crate::command::Command;
 pub const PARTITION_KEY: &str = "partitionkey";
 const PARTITION_KEY_HEADER: &str = "ce-partitionkey";
 /// The highest [`Concurrency::limit`].
-pub const MAX_CONCURRENCY: u32 = 128;
+pub const MAX_CONCURRENCY: u32 = 1024;
+/// The commands that any sidecar can overlap. A higher limit needs [`crate::settings::HIGH_CONCURRENCY_LEVEL`], and
+/// [more memory](crate::pod::MEMORY_PER_COMMAND).
+pub const BASE_CONCURRENCY: u32 = 128;
 
 /// A hash of a key's canonical spelling. A collision merges two keys, which is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -101,6 +104,12 @@ impl Concurrency {
     #[must_use]
     pub fn new(limit: u32) -> Self {
         Self { limit, rules: Vec::new(), any_script: false }
+    }
+
+    /// By how much the limit exceeds [`BASE_CONCURRENCY`].
+    #[must_use]
+    pub fn extra(&self) -> u32 {
+        self.limit.saturating_sub(BASE_CONCURRENCY)
     }
 
     /// The key of `command`, or `None` if it must run alone.

@@ -24,6 +24,20 @@ pub fn state_share(limit: u64) -> u64 {
     limit.saturating_sub(LOG_OUTPUT_BYTES).max(limit / 2)
 }
 
+/// The memory limit within which a sidecar runs with the default limit on bodies, and overlaps
+/// [`BASE_CONCURRENCY`](crate::key::BASE_CONCURRENCY) commands.
+pub const BASE_MEMORY: u64 = 128 << 20;
+/// What each further command may take: for its connections, its small buffers, and the entries that are held behind it.
+pub const MEMORY_PER_COMMAND: u64 = 384 << 10;
+/// The copies of the largest body that a sidecar may hold at once: in its buffers, its log and its peer connections.
+const BODY_COPIES: u64 = 24;
+
+/// The memory that a sidecar needs beyond [`BASE_MEMORY`] for bodies of up to `max_body` bytes.
+#[must_use]
+pub fn memory_for_bodies(max_body: usize) -> u64 {
+    if max_body > crate::document::proxy::DEFAULT_MAX_BODY { BODY_COPIES * max_body as u64 } else { 0 }
+}
+
 /// The sidecar's ports.
 pub mod port {
     use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

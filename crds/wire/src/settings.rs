@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entropy::EntropyKey;
 use crate::hook::route::Routes;
-use crate::key::Concurrency;
+use crate::key::{BASE_CONCURRENCY, Concurrency};
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
 use crate::receive::{Receive, ReceiveRule};
@@ -99,6 +99,8 @@ pub const INDEXES_LEVEL: u32 = 21;
 pub const ROUTES_LEVEL: u32 = 22;
 /// The protocol level that adds [`ClassExtensions::streamed`].
 pub const STREAMED_CALLS_LEVEL: u32 = 22;
+/// The protocol level from which [`Concurrency::limit`] may exceed [`BASE_CONCURRENCY`].
+pub const HIGH_CONCURRENCY_LEVEL: u32 = 22;
 
 /// The value of a `settings` control entry.
 ///
@@ -493,6 +495,9 @@ impl ClassSettings {
         }
         if let Some(concurrency) = &mut self.extensions.concurrency {
             concurrency.any_script &= level >= SCRIPTS_LEVEL;
+            if level < HIGH_CONCURRENCY_LEVEL {
+                concurrency.limit = concurrency.limit.min(BASE_CONCURRENCY);
+            }
         }
         if let Some(hook) = &mut self.extensions.deterministic
             && level < crate::hook::GENERATOR_5_LEVEL

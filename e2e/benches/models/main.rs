@@ -7,11 +7,12 @@ mod group;
 mod keys;
 mod model;
 mod streams;
+mod thousand;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
 use decree_bench::builds::sidecar_or_build;
 use decree_bench::rates::Rates;
@@ -19,6 +20,7 @@ use decree_bench::report::Report;
 use decree_bench::rounds;
 use decree_e2e::TestCluster;
 use decree_e2e::parts::progress::Progress;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::group::CONVERSATIONS;
 
@@ -31,6 +33,9 @@ struct Arguments {
     /// Seconds for each contestant in each row, divided among the rounds
     #[arg(long, default_value_t = 9)]
     seconds: u64,
+    /// Seconds for each contestant in the part `uneven`
+    #[arg(long, default_value_t = 300)]
+    uneven_seconds: u64,
     /// Run only this part
     #[arg(long)]
     only: Option<Part>,
@@ -50,11 +55,19 @@ enum Part {
     Keys,
     /// The time to the first token, and the longest gap between tokens
     Streams,
+    /// The rate and the memory with a thousand conversations
+    Thousand,
+    /// The same with snapshots and turns of uneven length, and the longest stall
+    Uneven,
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     rounds::ensure_on_disk(&std::env::temp_dir())?;
+    // A conversation has a connection at each step, in each replica.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })
+        .context("raise the open file limit")?;
     let sidecar = sidecar_or_build(arguments.sidecar, &TestCluster::named(CLUSTER_NAME)?, &Progress::new())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let rates = Rates {
@@ -68,7 +81,15 @@ fn main() -> Result<()> {
         runtime.block_on(keys::run(rates.clone(), &sidecar))?;
     }
     if is_selected(Part::Streams) {
-        runtime.block_on(streams::run(Rates { clients: vec![1, CONVERSATIONS], ..rates }, &sidecar))?;
+        runtime
+            .block_on(streams::run(Rates { clients: vec![1, CONVERSATIONS], ..rates.clone() }, &sidecar))?;
+    }
+    if is_selected(Part::Thousand) {
+        let rates = Rates { clients: vec![thousand::CONVERSATIONS], ..rates };
+        runtime.block_on(thousand::run_equal(rates, &sidecar))?;
+    }
+    if is_selected(Part::Uneven) {
+        runtime.block_on(thousand::run_uneven(Duration::from_secs(arguments.uneven_seconds), &sidecar))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A model server that takes a fixed time and no CPU for each call.
+//! A model server that takes a given time and no CPU for each call.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -14,6 +14,8 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tokio::time::{Instant, Interval, interval_at};
+
+const ANSWER: &str = r#"{"score":0.25}"#;
 
 /// One token, as OpenAI's API sends it.
 pub(crate) const EVENT: &str = concat!(
@@ -33,6 +35,11 @@ impl Model {
         Ok(Self { address })
     }
 
+    /// A model whose prompt is the number of milliseconds that it takes.
+    pub(crate) async fn start_with_delay_in_prompt() -> Result<Self> {
+        Ok(Self { address: server::start(respond_as_prompted).await? })
+    }
+
     /// A model that sends `tokens` server-sent events, each after `interval`.
     pub(crate) async fn start_streaming(tokens: usize, interval: Duration) -> Result<Self> {
         let address = server::start_streaming(move |request| stream(request, tokens, interval)).await?;
@@ -48,7 +55,13 @@ impl Model {
 async fn respond(request: Request<Incoming>, delay: Duration) -> Result<Response<Full<Bytes>>> {
     request.into_body().collect().await?;
     tokio::time::sleep(delay).await;
-    Ok(Response::new(Full::from(r#"{"score":0.25}"#)))
+    Ok(Response::new(Full::from(ANSWER)))
+}
+
+async fn respond_as_prompted(request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {
+    let prompt = request.into_body().collect().await?.to_bytes();
+    tokio::time::sleep(Duration::from_millis(str::from_utf8(&prompt)?.parse()?)).await;
+    Ok(Response::new(Full::from(ANSWER)))
 }
 
 async fn stream(request: Request<Incoming>, tokens: usize, interval: Duration) -> Result<Response<Tokens>> {

@@ -16,9 +16,9 @@ use crate::instance::Instance;
 use crate::model::{self, Revision};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
-use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, ROLLING, SAVE_PATH};
+use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, LONG_TURN_CLASS, ROLLING, SAVE_PATH};
 use crate::world::{HandoverStep, TakenStep, World};
-use crate::{handovers, sharing, upstream};
+use crate::{handovers, long_turns, sharing, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";
@@ -245,6 +245,9 @@ impl App for Application {
             }
             always_aborts
         };
+        if self.class == LONG_TURN_CLASS && self.process.world.lock().long_turns.slow.contains(&position) {
+            tokio::time::sleep(long_turns::TURN).await;
+        }
         overlap::work(&self.process.world, self.class, position).await;
         let response = self.deliver_all(&[*delivery]).await?.remove(0);
         if (200..300).contains(&response.status) {
@@ -273,7 +276,8 @@ impl App for Application {
     }
 
     fn overdue_after(&self) -> Duration {
-        Duration::from_secs(30)
+        let has_long_turns = self.process.world.lock().scenario.has_long_turns;
+        if has_long_turns { 2 * long_turns::TURN } else { Duration::from_secs(30) }
     }
 }
 

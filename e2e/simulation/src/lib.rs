@@ -34,6 +34,7 @@
 //! | The last 1,200 of every 2,400 | Hashes and votes that are up to 25 seconds late, and paced checks | All of the above |
 //! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes | Every replica and replay gets the same lines and the same end. No incomplete stream ends without an error. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
+//! | 2,600 to 2,603 | In place of the faults, turns of 150 seconds with keys | Each snapshot stops the keys only once, is stored, and reports its wait for the pacing. |
 //!
 //! **If a seed fails, fix the product.** A check may exempt only what docs/guarantees.md states as a limit:
 //!
@@ -77,6 +78,7 @@ mod instance;
 mod invariants;
 mod liveness;
 mod log;
+mod long_turns;
 mod missing_writes;
 mod model;
 mod operator;
@@ -99,8 +101,8 @@ mod world;
 pub use divergence::STATE_LOSSES;
 pub use handover_crashes::HANDOVER_CRASHES;
 pub use scenario::{
-    COMBINED_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LATE_SEEDS, SHARING_SEEDS, STREAM_SEEDS,
-    SUBSCRIPTION_SEEDS,
+    COMBINED_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LATE_SEEDS, LONG_TURN_SEEDS, SHARING_SEEDS,
+    STREAM_SEEDS, SUBSCRIPTION_SEEDS,
 };
 pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;

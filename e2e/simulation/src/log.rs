@@ -14,9 +14,9 @@ use decree_wire::snapshot::{SnapshotEntry, Step};
 use crate::damage::Subject;
 use crate::model::KEY_ATTRIBUTE;
 use crate::process::Process;
-use crate::scenario::class_named;
+use crate::scenario::{LONG_TURN_CLASS, class_named};
 use crate::world::World;
-use crate::{disputes, handovers, subscriptions};
+use crate::{disputes, handovers, long_turns, subscriptions};
 
 pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
     commit(world, entry, simulation::now())
@@ -56,11 +56,15 @@ fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
             if let Step::Digest { round, hash } = step
                 && let Some(class) = class_named(class)
             {
+                if class == LONG_TURN_CLASS {
+                    world.long_turns.rounds.push(*round);
+                }
                 disputes::observe(world, class, position, (Subject::Vote, *round), agent, hash.clone());
             }
         }
         NewEntry::Control(Control::Barrier(barrier)) => {
             disputes::observe_note(world, position, &barrier.agent);
+            long_turns::observe_note(world, &barrier.agent);
             handovers::observe(world, position, &barrier.agent);
             subscriptions::observe_note(world, position, &barrier.agent);
         }

@@ -21,8 +21,8 @@ use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
 use crate::{
-    divergence, event_requests, failed_writes, handover_crashes, invariants, resyncs, sharing,
-    sharing_crashes, subscriptions,
+    divergence, event_requests, failed_writes, handover_crashes, invariants, log, long_turns, resyncs,
+    sharing, sharing_crashes, subscriptions,
 };
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
@@ -74,6 +74,9 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     let mut clients = Clients::default();
     if run.cluster.world.lock().scenario.fails_writes {
         run.fail_writes(&mut clients).await?;
+    }
+    if run.cluster.world.lock().scenario.has_long_turns {
+        run.serve_long_turns().await?;
     }
     while simulation::now() < FAULT_PERIOD * factor {
         clients.tick(&mut run.cluster);
@@ -224,6 +227,25 @@ impl Run {
         self.serve(clients, 60).await?;
         self.is_unattended = false;
         Ok(())
+    }
+
+    async fn serve_long_turns(&mut self) -> Result<(), String> {
+        self.converge(RECOVERY_TIMEOUT).await?;
+        self.is_unattended = true;
+        for number in 0..long_turns::COMMANDS {
+            let position = log::append(&mut self.cluster.world.lock(), &long_turns::command(number));
+            if number.is_multiple_of(2) {
+                self.cluster.world.lock().long_turns.slow.push(position);
+            }
+            let next = simulation::now() + long_turns::INTERVAL;
+            while simulation::now() < next {
+                self.tick().await?;
+            }
+        }
+        self.converge(RECOVERY_TIMEOUT).await?;
+        long_turns::finish(&mut self.cluster.world.lock());
+        self.is_unattended = false;
+        self.verdict()
     }
 
     async fn serve(&mut self, clients: &mut Clients, ticks: u32) -> Result<(), String> {

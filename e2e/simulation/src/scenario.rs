@@ -42,6 +42,11 @@ pub const FAILED_WRITE_SEEDS: Range<u64> = 2400..2500;
 pub(crate) const FAILED_WRITE_PERIOD: u64 = 4800;
 /// The status of such a write. It is an outcome, as a server error is for a replicated request.
 pub(crate) const FAILED_WRITE: u16 = 507;
+/// The seeds that begin with turns of 150 seconds.
+pub const LONG_TURN_SEEDS: Range<u64> = 2600..2604;
+/// The class that has the keys in those seeds, and the commands between its snapshots.
+pub(crate) const LONG_TURN_CLASS: ClassId = 0;
+pub(crate) const LONG_TURN_SNAPSHOT_EVERY: u64 = 100;
 /// Every seed from here on is like those in [`COMBINED_SEEDS`].
 pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
@@ -156,6 +161,8 @@ pub(crate) struct Scenario {
     pub(crate) has_streams: bool,
     /// Applications of the class [`ROLLING`] fail acknowledged writes, and there are no random faults.
     pub(crate) fails_writes: bool,
+    /// See [`crate::long_turns`].
+    pub(crate) has_long_turns: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -207,6 +214,7 @@ impl Scenario {
             has_late_hashes: false,
             has_streams: false,
             fails_writes: false,
+            has_long_turns: false,
         }
     }
 
@@ -302,6 +310,19 @@ impl Scenario {
         // Neither the digest nor a state check shows the failure in most runs.
         class.idempotent = rng.u8(..4) > 0;
         class.has_state_check = rng.u8(..4) == 0;
+    }
+
+    /// Call it for a scenario with keys.
+    pub(crate) fn add_long_turns(&mut self) {
+        self.has_long_turns = true;
+        self.has_late_hashes = true;
+        self.rollouts = None;
+        self.key_upgrade = KeyUpgrade::Never;
+        self.dedup.window = 1000;
+        self.snapshot_every = LONG_TURN_SNAPSHOT_EVERY;
+        let class = &mut self.classes[LONG_TURN_CLASS];
+        class.concurrency = Some(64);
+        class.aborts = false;
     }
 
     pub(crate) fn add_streams(&mut self) {

@@ -17,8 +17,8 @@ use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
     COMBINED_SEEDS, ClassId, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS, KeyUpgrade, LATE_SEEDS,
-    ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_PERIOD,
-    SUBSCRIPTION_SEEDS, Scenario,
+    LONG_TURN_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, STREAM_SEEDS,
+    SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
 
@@ -136,6 +136,17 @@ impl Releases {
     }
 }
 
+/// What a run with [long turns](crate::long_turns) has seen.
+#[derive(Debug, Default)]
+pub(crate) struct LongTurns {
+    /// The commands that take long. It is empty in a replay.
+    pub(crate) slow: Vec<Position>,
+    /// The rounds in which an agent has voted.
+    pub(crate) rounds: Vec<Position>,
+    /// The intervals between snapshots that agents have called for.
+    pub(crate) intervals: Vec<Duration>,
+}
+
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) rng: Rng,
@@ -149,6 +160,7 @@ pub(crate) struct World {
     pub(crate) objects: BTreeMap<String, Bytes>,
     /// Every snapshot that was ever stored.
     pub(crate) snapshots: Vec<StoredSnapshot>,
+    pub(crate) long_turns: LongTurns,
     pub(crate) is_bucket_down: bool,
     /// Something that a rebuild needs may have gone since the last check.
     pub(crate) has_lost_data: bool,
@@ -203,13 +215,17 @@ impl World {
         if STREAM_SEEDS.contains(&(seed % LATE_SEEDS.end)) {
             scenario.add_streams();
         }
+        if LONG_TURN_SEEDS.contains(&seed) {
+            scenario.add_long_turns();
+        }
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),
             event_payloads: BTreeMap::new(),
             last_subscription_entry: Duration::ZERO,
             rng,
-            has_faults: !scenario.fails_writes,
+            has_faults: !scenario.fails_writes && !scenario.has_long_turns,
+            long_turns: LongTurns::default(),
             scenario,
             fixes: BTreeMap::new(),
             log: MemoryLog::new(),

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, Report, SHARING_CRASHES,
-    SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS, run, run_all,
+    COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, LONG_TURN_SEEDS, Report,
+    SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -42,6 +42,12 @@ fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
     ] {
         assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
     }
+}
+
+#[test]
+fn a_snapshot_outlasts_turns_of_over_120_seconds_and_counts_its_wait_in_the_pacing() {
+    let report = run_without_failure(LONG_TURN_SEEDS.start..LONG_TURN_SEEDS.start + 2);
+    assert_eq!(report.counts.get("runs with long turns"), Some(&2));
 }
 
 #[test]

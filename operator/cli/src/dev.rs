@@ -118,6 +118,9 @@ async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
     let configuration = setup::configure(&mut spec, &options, &state, &agents, &upstreams)?;
+    for launch in &configuration.launches {
+        front::reserve_files(launch);
+    }
     let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
     let revision = hands_over.then(|| state.next_revision()).transpose()?;
     let classes = setup::classes(&configuration, &agents, &listeners, revision)?;

@@ -31,6 +31,7 @@ use crate::features::subscriptions::wiring::AgentHost;
 use crate::hook::direct_calls::{self, DirectCalls};
 use crate::proposal::{RateLimit, WriteGate};
 use crate::replica::Handle;
+use crate::scale::Scale;
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
@@ -54,6 +55,7 @@ pub(crate) struct Features {
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
     pub(crate) overload: watch::Sender<Option<Overload>>,
+    pub(crate) scale: Scale,
     pub(crate) snapshots: Snapshots,
     pub(crate) handover: HandoverSlot,
     pub(crate) traffic: Traffic,
@@ -139,7 +141,12 @@ impl Features {
         self.quota.configure(features.quota.unwrap_or_default());
         self.overload.send_replace(self.extensions().extensions.overload);
         self.configure_snapshots(pod, document, credentials);
-        self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());
+        self.upstreams.configure(
+            &features.upstreams,
+            &credentials.upstream_tls,
+            self.extensions(),
+            &self.scale,
+        );
         self.webhooks.configure(self.extensions());
         self.crdts.configure(features.conflict_free.clone().map(|configured| counters::Settings {
             engine: document.engine.clone(),

@@ -19,7 +19,6 @@ use crate::backend::raft::view::{MemberProgress, View};
 use crate::features::counters::CrdtStatus;
 use crate::features::events::EventsStatus;
 use crate::features::handover::resync;
-use crate::proposal::MAX_PENDING;
 use crate::replica::{ApplicationHealth, Counts, Progress, Tally};
 use crate::snapshot::status::SnapshotStatus;
 use crate::telemetry::trace::TracingStatus;
@@ -237,7 +236,7 @@ pub fn status(agent: &Agent) -> Status {
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
             queued: engine.proposer.queued(),
-            limit: MAX_PENDING,
+            limit: engine.proposer.max_pending(),
             unrecorded: engine.replica.history().awaits_history_record(),
         }),
         heartbeats: agent.heartbeats(),

@@ -10,9 +10,16 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use decree_wire::key::BASE_CONCURRENCY;
 use parking_lot::Mutex;
 
+use crate::scale::MAX_EXTRA;
+
+/// The size of a new table. It grows with the commands that may overlap.
 pub(crate) const SLOTS: usize = 512;
+const SLOTS_PER_COMMAND: usize = SLOTS / BASE_CONCURRENCY as usize;
+/// The hooks keep track of at least this many handlers.
+const MAX_SLOTS: usize = SLOTS + MAX_EXTRA * SLOTS_PER_COMMAND;
 const SLOT_BYTES: usize = 256;
 pub(crate) const FILE_BYTES: usize = SLOTS * SLOT_BYTES;
 /// The sidecar's byte while it serves the handler's recorded calls.
@@ -27,6 +34,7 @@ pub(crate) struct Table {
     file: File,
     /// The offsets of the free slots. The oldest is used next, in case a forgotten handler still writes to its own.
     free: Mutex<VecDeque<u64>>,
+    bytes: Mutex<usize>,
 }
 
 /// A slot that is reserved until it is dropped.
@@ -47,8 +55,19 @@ pub(crate) struct Record {
 impl Table {
     pub(crate) fn open(path: &Path) -> io::Result<Arc<Self>> {
         let file = File::options().read(true).write(true).open(path)?;
-        let free = (0..FILE_BYTES as u64).step_by(SLOT_BYTES).collect();
-        Ok(Arc::new(Self { file, free: Mutex::new(free) }))
+        let bytes = (file.metadata()?.len() as usize / SLOT_BYTES).clamp(SLOTS, MAX_SLOTS) * SLOT_BYTES;
+        let free = (0..bytes as u64).step_by(SLOT_BYTES).collect();
+        Ok(Arc::new(Self { file, free: Mutex::new(free), bytes: Mutex::new(bytes) }))
+    }
+
+    /// Adds the slots that this many overlapping commands need. If that fails, commands wait for the existing ones.
+    pub(crate) fn grow(&self, commands: usize) {
+        let mut bytes = self.bytes.lock();
+        let wanted = (commands * SLOTS_PER_COMMAND).min(MAX_SLOTS) * SLOT_BYTES;
+        if wanted > *bytes && self.file.write_all_at(&vec![0; wanted - *bytes], *bytes as u64).is_ok() {
+            self.free.lock().extend((*bytes as u64..wanted as u64).step_by(SLOT_BYTES));
+            *bytes = wanted;
+        }
     }
 
     /// The slot still has whatever was last written to it.
@@ -59,7 +78,7 @@ impl Table {
 
     /// Erases what an earlier application instance has left.
     pub(crate) fn erase(&self) {
-        self.write(&vec![0; FILE_BYTES], 0);
+        self.write(&vec![0; *self.bytes.lock()], 0);
     }
 
     /// The file is preallocated, so only a failing disk causes an error.

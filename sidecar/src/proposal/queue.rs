@@ -21,6 +21,7 @@ use super::deadline::MAX_WAIT;
 use super::error::Error;
 use crate::app::speed::Speed;
 use crate::replica;
+use crate::scale::Scale;
 use crate::telemetry::metrics::queue::{QueueMetrics, Refusal};
 use crate::util::task::erase;
 
@@ -28,7 +29,8 @@ mod policy;
 
 use policy::{Capacity, Ending, Id, Policy, Request, Shed, TARGET_DELAY, Verdict};
 
-/// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
+/// Maximum number of pending proposals, up to a concurrency of 128. Their total size is limited by
+/// [`BodyBudget`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
 /// Further pending proposals, only for requests that need not wait in the queue.
 pub(super) const RESERVED_PENDING: usize = 64;
@@ -44,6 +46,7 @@ struct Shared {
     state: Mutex<State>,
     max_batch: usize,
     speed: Speed,
+    scale: Scale,
     replica: replica::Handle,
     metrics: QueueMetrics,
     cancel_waits: CancellationToken,
@@ -53,7 +56,7 @@ struct Shared {
 struct State {
     policy: Policy<Key>,
     waiters: HashMap<Id, oneshot::Sender<Verdict>>,
-    /// The class's setting when the latest request arrived.
+    /// How many commands could overlap when the latest request arrived.
     concurrency: usize,
     /// The largest delivery that the settings allowed then.
     batch: usize,
@@ -101,6 +104,7 @@ impl Queue {
             state: Mutex::new(state),
             max_batch: batch,
             speed,
+            scale: replica.log().scale(),
             replica,
             metrics,
             cancel_waits,
@@ -119,7 +123,7 @@ impl Queue {
         let (key, concurrency) = self.0.replica.log().key_and_concurrency(command);
         let has_batches = self.0.max_batch > 1 && !self.0.replica.log().records_calls();
         let mut state = self.0.state.lock();
-        state.concurrency = concurrency;
+        state.concurrency = concurrency.min(self.0.scale.commands());
         state.batch = if has_batches { self.0.max_batch } else { 1 };
         let capacity = self.capacity(&state);
         let now = Instant::now().into_std();
@@ -131,7 +135,8 @@ impl Queue {
         let id = state.policy.arrive(request, capacity, now);
         // Otherwise one key's waiting requests would limit all other keys to the reserve.
         if is_full
-            && let Some(displaced) = state.policy.displace(MAX_PENDING + RESERVED_PENDING / 2)
+            && let Some(displaced) =
+                state.policy.displace(MAX_PENDING + self.0.scale.extra() + RESERVED_PENDING / 2)
             && let Some(waiter) = state.waiters.remove(&displaced)
         {
             let _ = waiter.send(Verdict::Displaced);

@@ -416,6 +416,16 @@ impl Note {
         }
     }
 
+    /// The agent, if the entry says that one of `class` is behind. It parses no other note.
+    pub(crate) fn behind(body: &Body, class: &str) -> Option<String> {
+        let may_be_behind =
+            matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains("\"behind\":"));
+        match may_be_behind.then(|| Self::read(body, class))?? {
+            Self { agent, content: Content::Behind {}, .. } => Some(agent),
+            _ => None,
+        }
+    }
+
     /// Rules out most other entries without parsing them.
     pub(crate) fn may_be_handover(body: &Body) -> bool {
         matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains("\"handover\":"))

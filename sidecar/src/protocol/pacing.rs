@@ -25,7 +25,7 @@ const MAX_GROWTH: u64 = 4;
 /// What one check or snapshot has cost an agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cost {
-    /// How long commands waited.
+    /// How long commands waited. With keys, that includes the time until those in flight had finished.
     pub(crate) pause: Duration,
     /// The CPU time that it took after they had resumed.
     pub(crate) work: Duration,

@@ -103,6 +103,11 @@ impl Rounds {
         self.votes.get(&round).is_some_and(|votes| votes.contains_key(agent))
     }
 
+    /// The round that has started and not ended, even if its lease has expired.
+    pub(crate) fn unfinished(&self) -> Option<Position> {
+        self.open.as_ref().map(|open| open.round)
+    }
+
     /// Notes that another agent is alive but behind.
     pub(crate) fn observe_behind(&mut self, agent: String, log_time: i64, now: Instant) {
         if self.open.is_none() {

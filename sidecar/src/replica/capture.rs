@@ -2,6 +2,8 @@
 //!
 //! From protocol level 21, commands wait only for the copy. A background job then hashes it, compresses it and votes.
 
+use std::time::Duration;
+
 use decree_wire::document::snapshots::Source;
 use decree_wire::position::Position;
 use tokio::time::Instant;
@@ -70,10 +72,12 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Votes or captures, unless the application may be past the checkpoint.
+    /// Votes or captures, unless the application may be past the checkpoint. Commands have already `waited` for the
+    /// round's quiet point.
     pub(super) async fn take_part(
         mut self,
         task: Task,
+        waited: Duration,
         stop: &CancellationToken,
     ) -> Result<(), journal::Error> {
         // Commands that overtook the round may have been in flight when the previous pass ended.
@@ -83,7 +87,7 @@ impl<'a> Round<'a> {
         }
         // To the other agents, this is like a slow delivery.
         self.dispatcher.report.set_delivering(Some(Instant::now()));
-        let result = stop.run_until_cancelled(self.run(task)).await;
+        let result = stop.run_until_cancelled(self.run(task, waited)).await;
         self.dispatcher.report.set_delivering(None);
         result.unwrap_or(Ok(()))
     }
@@ -104,7 +108,7 @@ impl<'a> Round<'a> {
         self.access.snapshots.store_confirmed(capture).await
     }
 
-    async fn run(&mut self, task: Task) -> Result<(), journal::Error> {
+    async fn run(&mut self, task: Task, waited: Duration) -> Result<(), journal::Error> {
         let snapshots = self.access.snapshots.clone();
         let round = self.last.position;
         let is_late = self.checks.state.finishes_late(Occasion::Round);
@@ -144,7 +148,7 @@ impl<'a> Round<'a> {
             let _ = sender.send(captured);
         };
         if is_late {
-            self.checks.finish_late(check, started.elapsed(), activity, conclude).await;
+            self.checks.finish_late(check, waited + started.elapsed(), activity, conclude).await;
         } else {
             conclude(self.checks.finish_now(check).await.as_ref());
         }

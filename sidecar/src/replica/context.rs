@@ -15,6 +15,7 @@ use super::ports::snapshots::SnapshotAccess;
 use super::state::ReplicaState;
 use crate::app::instance::verdict::{Observation, Recovery, plan_recovery, verdict};
 use crate::log::Log;
+use crate::scale::Scale;
 use crate::snapshot::volume::Volume;
 
 /// Settings that only some replicas have.
@@ -30,6 +31,8 @@ pub(crate) struct Options {
     pub(crate) restore_before: Option<Position>,
     /// The class has `startAt: Now`, so an empty replica starts at the settings entry that adds it.
     pub(crate) starts_now: bool,
+    /// Follows the class's `concurrency`, and limits the overlap to what the sidecar's resources allow.
+    pub(crate) scale: Scale,
 }
 
 impl Options {

@@ -78,6 +78,7 @@ impl Replica {
         let has_volume = wiring.snapshots.as_ref().is_some_and(|access| access.volume.is_some());
         let keeps_files = has_volume || config.restart == Restart::Pod;
         writers.dispatcher.lock().recorded = recorded_state(&recovered, keeps_files);
+        writers.log_observer.lock().scale = wiring.options.scale.clone();
         let mut features = wiring.observers;
         features.extend(wiring.hook.map(|access| handlers::attach(&state, access)));
         let context = Context {

@@ -3,10 +3,11 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::server::file_budget::{ENOUGH_FILES, FileBudget};
+use crate::scale::{BASE_FILES, MAX_FILES};
+use crate::server::file_budget::FileBudget;
 
 /// Twice the peak demand of the listeners, application connections, log and journal combined.
-const TARGET_OPEN_FILES: u64 = 8192;
+const TARGET_OPEN_FILES: u64 = 2 * MAX_FILES;
 
 /// Raises the soft limit, capped at the hard limit. Some container runtimes start processes with 1024.
 pub fn raise() {
@@ -22,11 +23,11 @@ pub fn raise() {
 }
 
 pub(super) fn warn_if_low() {
-    if let Some(limit) = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < ENOUGH_FILES) {
+    if let Some(limit) = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < BASE_FILES) {
         let connections = FileBudget::of_process().connections;
         tracing::warn!(
             "the open file limit is only {limit}, so the proxy accepts at most {connections} connections; raise the \
-             hard limit to {ENOUGH_FILES} or more"
+             hard limit to {BASE_FILES} or more"
         );
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use decree_wire::document::{Class, Document};
 use tokio_util::sync::CancellationToken;
 
+use super::resources;
 use crate::agent::Agent;
 use crate::backup::import::{Import, Target};
 use crate::config::Locations;
@@ -16,6 +17,8 @@ pub(super) async fn configure(agent: &Agent) {
     if let Some(document) = &state.current {
         agent.features().configure(agent.pod(), document, &state.credentials.features).await;
     }
+    let max_body = agent.class().map_or(0, |class| class.proxy.max_body());
+    agent.features().scale.set_resources(resources::read(max_body));
 }
 
 /// Prepares snapshots before the backend opens. The replica must not start without knowing that they are on.

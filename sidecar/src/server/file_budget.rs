@@ -3,8 +3,8 @@
 
 use rustix::process::{Resource, getrlimit};
 
-/// The open file limit from which nothing is lowered.
-pub(crate) const ENOUGH_FILES: u64 = 4096;
+use crate::scale::BASE_FILES;
+
 /// Descriptors for the log, the journal, deliveries, peers and the other listeners.
 const RESERVED_FILES: u64 = 256;
 /// The proxy gets this many descriptors under any limit.
@@ -12,7 +12,7 @@ const MIN_PROXY_FILES: u64 = 64;
 /// The local API's connections under a low limit.
 const MIN_LOCAL_CONNECTIONS: usize = 256;
 
-/// What clients may hold at a time.
+/// What clients may hold at a time. A high concurrency [adds to the connections](crate::scale).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileBudget {
     /// Connections to the proxy.
@@ -38,7 +38,7 @@ impl FileBudget {
     }
 
     fn within(files: u64) -> Self {
-        if files >= ENOUGH_FILES {
+        if files >= BASE_FILES {
             return Self::FULL;
         }
         // Each client can also have a connection to the application.
@@ -60,16 +60,13 @@ mod tests {
 
     #[test]
     fn clients_leave_files_for_the_sidecar_and_streams_leave_connections_for_requests() {
-        for files in [512, 1024, 2048, ENOUGH_FILES - 1, ENOUGH_FILES] {
+        for files in [512, 1024, 2048, BASE_FILES - 1, BASE_FILES] {
             let FileBudget { connections, streams, tunnels, .. } = FileBudget::within(files);
             assert!(2 * (connections + tunnels) as u64 + RESERVED_FILES <= files, "{files}");
             assert!(0 < streams && streams < connections && tunnels > 0, "{files}");
         }
         let FileBudget { connections, tunnels, local_connections, .. } = FileBudget::FULL;
-        assert!(2 * (connections + tunnels + local_connections) as u64 + RESERVED_FILES <= ENOUGH_FILES);
-        assert_eq!(
-            FileBudget { local_connections, ..FileBudget::within(ENOUGH_FILES - 1) },
-            FileBudget::FULL
-        );
+        assert!(2 * (connections + tunnels + local_connections) as u64 + RESERVED_FILES <= BASE_FILES);
+        assert_eq!(FileBudget { local_connections, ..FileBudget::within(BASE_FILES - 1) }, FileBudget::FULL);
     }
 }

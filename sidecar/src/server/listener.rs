@@ -58,8 +58,22 @@ impl Limits {
 }
 
 /// Serves `router` until `stop` is canceled.
-pub async fn serve<L>(mut listener: L, router: Router, limits: Limits, stop: CancellationToken)
+pub async fn serve<L>(listener: L, router: Router, limits: Limits, stop: CancellationToken)
 where
+    L: Listener,
+    L::Addr: 'static,
+{
+    serve_scaled(listener, router, limits, || 0, stop).await;
+}
+
+/// Like [`serve`]. `extra` returns how many connections it accepts beyond `limits` at present.
+pub(crate) async fn serve_scaled<L>(
+    mut listener: L,
+    router: Router,
+    limits: Limits,
+    extra: impl Fn() -> usize,
+    stop: CancellationToken,
+) where
     L: Listener,
     L::Addr: 'static,
 {
@@ -67,6 +81,7 @@ where
     let mut ticks = interval(TIMEOUT_CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        server.raise_limit(limits.connections + extra());
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
@@ -100,6 +115,13 @@ impl Server {
             tasks: JoinSet::new(),
             open: HashMap::new(),
             rejections: JoinSet::new(),
+        }
+    }
+
+    fn raise_limit(&mut self, connections: usize) {
+        if connections > self.limits.connections {
+            self.streams.add_permits(connections - self.limits.connections);
+            self.limits.connections = connections;
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use decree_wire::control::Control;
 use decree_wire::document::snapshots::Source;
+use decree_wire::entry::Body;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use decree_wire::snapshot::{SnapshotEntry, Step};
@@ -77,6 +79,30 @@ impl Snapshots {
         let (sender, receiver) = oneshot::channel();
         let is_elected = request.is_some_and(|request| request.send((position, receiver)).is_ok());
         Some(if is_elected { Task::Capture(sender) } else { Task::Vote })
+    }
+
+    pub(crate) fn has_unfinished_round(&self) -> bool {
+        self.0.rounds.lock().unfinished().is_some()
+    }
+
+    /// Processes an entry ahead of the replica's position, if it is about the unfinished round of `class`. Processing it
+    /// again in its turn does no harm.
+    pub(crate) fn preview(&self, body: &Body, class: &str, log_time: i64) {
+        let mut rounds = self.0.rounds.lock();
+        let Some(unfinished) = rounds.unfinished() else { return };
+        if let Body::Control(Control::Snapshot(entry)) = body
+            && let Step::Digest { round, .. } | Step::Working { round } | Step::End { round, .. } = entry.step
+            && entry.class == class
+            && round == unfinished
+        {
+            rounds.observe(round, &entry.agent, &entry.step, Instant::now());
+            drop(rounds);
+            if let Step::End { saved: true, .. } = entry.step {
+                self.announce(SnapshotKey::at(round));
+            }
+        } else if let Some(agent) = Note::behind(body, class) {
+            rounds.observe_behind(agent, log_time, Instant::now());
+        }
     }
 
     /// Appends this replica's vote in `round`.

@@ -171,7 +171,7 @@ impl Snapshots {
                 continue;
             }
             let Some(after) = due() else { continue };
-            let result = Box::pin(self.take(after, &is_disputed)).await;
+            let result = Box::pin(self.take(after, &position, &is_disputed)).await;
             self.0.busy.store(false, Ordering::Relaxed);
             self.0.rounds.lock().token = None;
             if let Err(error) = result {
@@ -231,18 +231,33 @@ impl Snapshots {
     }
 
     /// Asks to take the next snapshot, and takes it unless another agent asked first.
-    async fn take(&self, after: Position, is_disputed: impl Fn() -> bool) -> Result<(), Error> {
+    async fn take(
+        &self,
+        after: Position,
+        position: impl Fn() -> Option<Position>,
+        is_disputed: impl Fn() -> bool,
+    ) -> Result<(), Error> {
         let token = random_id().simple().to_string();
-        let (request, elected) = oneshot::channel();
+        let (request, mut elected) = oneshot::channel();
         self.0.rounds.lock().token = Some(token.clone());
         *self.0.request.lock() = Some(request);
-        if let Err(error) = self.append(Step::Start { after, token }).await {
-            // An unavailable log is reported elsewhere.
-            tracing::info!(%error, "cannot request a snapshot");
-            sleep(MIN_BACKOFF).await;
-            return Ok(());
-        }
-        let Ok(Ok((round, capture))) = timeout(REPLICA_TIMEOUT, elected).await else { return Ok(()) };
+        let start = match self.append(Step::Start { after, token }).await {
+            Ok(start) => start,
+            Err(error) => {
+                // An unavailable log is reported elsewhere.
+                tracing::info!(%error, "cannot request a snapshot");
+                sleep(MIN_BACKOFF).await;
+                return Ok(());
+            }
+        };
+        let (round, capture) = loop {
+            match timeout(REPLICA_TIMEOUT, &mut elected).await {
+                Ok(Ok(won)) => break won,
+                // A healthy replica is still applying earlier commands. Giving up would waste the pause that they wait for.
+                Err(_) if position().is_some_and(|position| position < start) => {}
+                Ok(Err(_)) | Err(_) => return Ok(()),
+            }
+        };
         self.0.busy.store(true, Ordering::Relaxed);
         let preempted = self.0.preempted.notified();
         let confirm = async {

@@ -24,6 +24,7 @@ use super::error::Error;
 use super::guard::{Call, Guard};
 use super::pool::Pool;
 use super::sigv4::Signer;
+use crate::scale::Scale;
 use crate::util::https::{self, HttpsClient};
 
 mod retry;
@@ -54,13 +55,13 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    pub(super) fn new(config: Config) -> Self {
+    pub(super) fn new(config: Config, scale: Scale) -> Self {
         let Config { settings, tls, egress, access_key } = &config;
         let url = settings.url.parse::<Uri>().map_err(|error| error.to_string());
         let tcp = if egress.use_proxy { ProxyConnector::from_env() } else { ProxyConnector::direct() };
         let pool = url.and_then(|url| https::connector(&url, tls, tcp)).map(Pool::new);
         let signer = egress.sigv4.clone().map(|scope| Arc::new(Signer::new(scope, access_key.clone())));
-        Self { guard: Guard::new(settings.name.clone(), settings.breaker), pool, signer, config }
+        Self { guard: Guard::new(settings.name.clone(), settings.breaker, scale), pool, signer, config }
     }
 
     fn client(&self) -> Result<HttpsClient, Error> {

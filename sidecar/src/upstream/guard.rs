@@ -9,10 +9,7 @@ use tokio::time::Instant;
 
 use super::breaker::{Breaker, Generation, State};
 use super::error::Error;
-
-/// Maximum number of concurrent calls to one upstream. Half of the local API's connection limit, so that a
-/// hanging upstream cannot block proposals.
-const MAX_IN_FLIGHT: usize = 128;
+use crate::scale::Scale;
 
 /// An upstream's entry in `/status`, and the source of its metrics.
 #[derive(Clone, Debug, Serialize)]
@@ -29,7 +26,12 @@ pub(crate) struct UpstreamStatus {
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Guard(Arc<Mutex<(Breaker, UpstreamStatus)>>);
+pub(super) struct Guard {
+    state: Arc<Mutex<(Breaker, UpstreamStatus)>>,
+    /// Each command that may overlap can have one call in flight. That is at most half of the local API's connections, so
+    /// that a hanging upstream cannot block proposals.
+    scale: Scale,
+}
 
 /// An admitted call. Reports its result when dropped.
 #[derive(Debug)]
@@ -41,17 +43,18 @@ pub(super) struct Call {
 }
 
 impl Guard {
-    pub(super) fn new(name: String, settings: Settings) -> Self {
+    pub(super) fn new(name: String, settings: Settings, scale: Scale) -> Self {
         let state = State::Closed;
         let status = UpstreamStatus { name, state, in_flight: 0, successes: 0, failures: 0, rejections: 0 };
-        Self(Arc::new(Mutex::new((Breaker::new(settings, Instant::now()), status))))
+        Self { state: Arc::new(Mutex::new((Breaker::new(settings, Instant::now()), status))), scale }
     }
 
     pub(super) fn admit(&self) -> Result<Call, Error> {
-        let (breaker, status) = &mut *self.0.lock();
-        let admitted = match status.in_flight < MAX_IN_FLIGHT {
+        let (breaker, status) = &mut *self.state.lock();
+        let limit = self.scale.commands();
+        let admitted = match status.in_flight < limit {
             true => breaker.admit(Instant::now()).map_err(|retry_after| Error::Open { retry_after }),
-            false => Err(Error::Busy(MAX_IN_FLIGHT)),
+            false => Err(Error::Busy(limit)),
         };
         let generation = admitted.inspect_err(|_| status.rejections += 1)?;
         status.in_flight += 1;
@@ -59,14 +62,14 @@ impl Guard {
     }
 
     pub(super) fn status(&self) -> UpstreamStatus {
-        let (breaker, status) = &mut *self.0.lock();
+        let (breaker, status) = &mut *self.state.lock();
         UpstreamStatus { state: breaker.state(Instant::now()), ..status.clone() }
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let (breaker, status) = &mut *self.guard.0.lock();
+        let (breaker, status) = &mut *self.guard.state.lock();
         status.in_flight -= 1;
         status.successes += u64::from(self.success == Some(true));
         status.failures += u64::from(self.success == Some(false));
@@ -77,5 +80,20 @@ impl Drop for Call {
         if state != before {
             tracing::warn!(upstream = status.name, ?state, "the circuit breaker changed state");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_command_that_may_overlap_can_have_a_call_in_flight() {
+        let scale = Scale::default();
+        let guard = Guard::new("model".into(), Settings::default(), scale.clone());
+        let admit_all = || std::iter::from_fn(|| guard.admit().ok()).collect::<Vec<_>>();
+        assert_eq!(admit_all().len(), 128);
+        scale.set_concurrency(1000);
+        assert_eq!(admit_all().len(), 1000);
     }
 }

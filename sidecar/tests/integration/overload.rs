@@ -3,6 +3,7 @@
 //! A window grows with a request's wait. Tests that need a queue therefore send more than any window can take.
 
 mod fixture;
+mod high_concurrency;
 
 use std::thread::scope;
 use std::time::Duration;

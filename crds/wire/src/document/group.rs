@@ -8,8 +8,8 @@ use crate::hook::{Capability, is_valid_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, BLOCKS_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings,
-    FIELD_ORDER_LEVEL, HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL,
-    STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
+    FIELD_ORDER_LEVEL, HANDOVER_LEVEL, HIGH_CONCURRENCY_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL,
+    SCHEDULES_LEVEL, SCRIPTS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
 };
 use crate::subscription::path_error;
 
@@ -220,6 +220,10 @@ impl Group {
             let mut keys =
                 settings.classes.values().filter_map(|class| class.extensions.concurrency.as_ref());
             check(
+                settings.level() >= HIGH_CONCURRENCY_LEVEL || keys.clone().all(|keys| keys.extra() == 0),
+                "a concurrency above 128 requires group.fixed.settings.level 22",
+            );
+            check(
                 settings.level() >= SCRIPTS_LEVEL || keys.all(|keys| !keys.any_script),
                 "concurrency.anyScript requires group.fixed.settings.level 19",
             );
@@ -311,7 +315,7 @@ mod tests {
         let group: Group = serde_json::from_str(text).unwrap();
         assert_eq!(group.validation_errors(), Vec::<String>::new());
         let keyed = r#"{"a":{"digest":"Outcome","maxAttempts":8,
-            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":8},
+            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":129},
                           "subscriptions":{"s":{"class":"b","statuses":[[299,200]]}}}}}"#;
         let bad = text
             .replace("a-1", "a-0")
@@ -327,6 +331,7 @@ mod tests {
             "issuer",
             "generator 2",
             "at least 14",
+            "above 128",
             "s: class must",
             "s: statuses",
         ] {

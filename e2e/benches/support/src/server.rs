@@ -10,7 +10,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
+use tokio::net::TcpSocket;
+
+/// The default of 128 would delay some of a thousand clients that connect at once by a second.
+const BACKLOG: u32 = 4096;
 
 /// Serves `handler` on an ephemeral port until the process exits.
 pub async fn start<H, F>(handler: H) -> Result<SocketAddr>
@@ -28,7 +31,9 @@ where
     F: Future<Output = Result<Response<B>>> + Send + 'static,
     B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
 {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    let listener = socket.listen(BACKLOG)?;
     let address = listener.local_addr()?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {

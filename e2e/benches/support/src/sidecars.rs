@@ -183,6 +183,12 @@ impl Group {
         self.endpoints.iter().map(|endpoints| endpoints.replicate).collect()
     }
 
+    /// The leader's status.
+    pub async fn status(&self) -> Result<Value> {
+        let url = format!("http://{}/status", self.endpoints[0].health);
+        tokio::task::spawn_blocking(move || status(&url)).await?
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::sidecar::{Sidecar as Spec, Variable};
-use decree_wire::pod::{LOG_OUTPUT_BYTES, state_share};
+use decree_wire::key::{Concurrency, MAX_CONCURRENCY};
+use decree_wire::pod::{LOG_OUTPUT_BYTES, MEMORY_PER_COMMAND, memory_for_bodies, state_share};
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -38,8 +39,6 @@ pub const USER: i64 = 65_532;
 /// The resource under which the kubelet accounts for `emptyDir` volumes, logs and writable container layers.
 const DISK: &str = "ephemeral-storage";
 const MIB: u64 = 1 << 20;
-/// The copies of the largest body that a sidecar may hold at once: in its buffers, its log and its peer connections.
-const BODY_COPIES: u64 = 24;
 
 impl Sidecar {
     /// Settings for `image` with the default pull policy and resources.
@@ -51,15 +50,16 @@ impl Sidecar {
     }
 
     /// The settings for an engine's sidecars. Unless the engine has its own resources, the memory limit grows with
-    /// `replicate.maxBodySize`.
+    /// `replicate.maxBodySize` and `concurrency`.
     pub(crate) fn for_engine(&self, spec: &DecisionEngineSpec) -> Self {
         let mut base = self.clone();
         let memory = base.resources.limits.as_mut().and_then(|limits| limits.get_mut("memory"));
-        if let Some((memory, body)) = memory.zip(raised_body_limit(spec))
+        let extra = raised_body_limit(spec).map_or(0, memory_for_bodies) + memory_for_concurrency(spec);
+        if let Some(memory) = memory
+            && extra > 0
             && let Some(limit) = bytes(memory)
         {
-            *memory =
-                Quantity(format!("{}Mi", limit.saturating_add(BODY_COPIES * body as u64).div_ceil(MIB)));
+            *memory = Quantity(format!("{}Mi", limit.saturating_add(extra).div_ceil(MIB)));
         }
         base.with_overrides(&spec.sidecar)
     }
@@ -81,6 +81,16 @@ impl Sidecar {
             env: env.clone(),
         }
     }
+}
+
+/// What the class with the highest `concurrency` needs beyond the default limit.
+fn memory_for_concurrency(spec: &DecisionEngineSpec) -> u64 {
+    let limits = spec.agents.iter().filter_map(|agent| match &agent.replicate {
+        Some(replicate) => replicate.concurrency,
+        None => agent.apply.as_ref()?.concurrency,
+    });
+    let highest = limits.max().and_then(|limit| u32::try_from(limit).ok()).unwrap_or(0);
+    u64::from(Concurrency::new(highest.min(MAX_CONCURRENCY)).extra()) * MEMORY_PER_COMMAND
 }
 
 /// Adds an ephemeral storage request and limit for `state` bytes plus log output. Existing values are kept.
@@ -160,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_memory_limit_grows_with_the_body_size() {
+    fn the_default_memory_limit_grows_with_the_body_size_and_the_concurrency() {
         let memory = |replicate: &str, sidecar: &str| {
             let class = format!("{{class: a, app: {{port: 80}}, replicate: {{rules: [], {replicate}}}}}");
             let spec = serde_yaml::from_str(&format!("{{agents: [{class}], sidecar: {sidecar}}}")).unwrap();
@@ -168,6 +178,8 @@ mod tests {
         };
         assert_eq!([memory("", "{}"), memory("maxBodySize: 1Ki", "{}")], ["128Mi", "128Mi"]);
         assert_eq!(memory("maxBodySize: 16Mi", "{}"), "512Mi");
+        assert_eq!([memory("concurrency: 128", "{}"), memory("concurrency: 1024", "{}")], ["128Mi", "464Mi"]);
+        assert_eq!(memory("concurrency: 1024, maxBodySize: 16Mi", "{}"), "848Mi");
         assert_eq!(memory("maxBodySize: 16Mi", "{resources: {limits: {memory: 1Gi}}}"), "1Gi");
     }
 

@@ -21,6 +21,9 @@ rows! {
     ClockSkew [Relayed, Warning]
         "A member's clock differs from the leader's by more than 5 seconds."
         "Synchronize the machines.";
+    ConcurrencyReduced [Relayed, SharedCondition, Warning]
+        "A sidecar overlaps fewer commands than `concurrency`, because its memory or open file limit is too low."
+        "Raise that limit and restart the pod, or lower `concurrency`.";
     ConditionalWritesUnsupported [Relayed, Warning]
         "The S3 server does not enforce conditional writes, so the log cannot be sealed."
         "To scale to zero, use another server or persistent volumes.";

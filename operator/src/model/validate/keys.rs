@@ -98,9 +98,9 @@ mod tests {
             rule("/b/{id}/c", Some(KeySource::Header("cookie".into()))),
         ];
         assert_eq!(settings.unwrap().unwrap().rules, expected);
-        let mut without_rules = Concurrency::new(128);
+        let mut without_rules = Concurrency::new(1024);
         without_rules.any_script = true;
-        assert_eq!(convert("apply: {path: /, concurrency: 128}"), Ok(Some(without_rules)));
+        assert_eq!(convert("apply: {path: /, concurrency: 1024}"), Ok(Some(without_rules)));
         assert_eq!(convert("apply: {path: /, batch: {}}"), Ok(None));
         assert_eq!(convert(&replicate("reads: Local", "/", "null")), Ok(None));
     }
@@ -109,8 +109,8 @@ mod tests {
     fn settings_that_could_not_take_effect_are_rejected() {
         let key = |key| replicate("concurrency: 8", "/", key);
         for (mode, expected) in [
-            ("apply: {path: /, concurrency: 0}".to_owned(), "apply.concurrency must be from 1 to 128"),
-            ("apply: {path: /, concurrency: 257}".to_owned(), "apply.concurrency must be"),
+            ("apply: {path: /, concurrency: 0}".to_owned(), "apply.concurrency must be from 1 to 1024"),
+            ("apply: {path: /, concurrency: 1025}".to_owned(), "apply.concurrency must be"),
             ("apply: {path: /, concurrency: 2, batch: {}}".to_owned(), "combined with apply.batch"),
             (replicate("reads: Local", "/", "{segment: 1}"), "replicate.concurrency is required"),
             (replicate("concurrency: 8", "/a/**/b", "{segment: 1}"), "rules[0].pathPrefix"),

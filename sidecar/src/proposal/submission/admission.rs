@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 use decree_wire::command::Command;
 use decree_wire::heartbeat::State;
 use decree_wire::position::Position;
-use tokio::sync::SemaphorePermit;
 use tokio::time::sleep_until;
 
 use super::Submission;
 use crate::proposal::error::Error;
-use crate::proposal::queue::Ticket;
+use crate::proposal::places::Place;
+use crate::proposal::queue::{RESERVED_PENDING, Ticket};
 use crate::proposal::write_gate::{self, WritePermit};
-use crate::proposal::{MAX_ENRICHING, MAX_PENDING, Proposer, Wait};
+use crate::proposal::{Proposer, Wait};
 use crate::telemetry::metrics::queue::Refusal;
 
 /// The protocol level from which the queue is on by default. It drops a request whose client leaves, and programs that
@@ -23,18 +23,18 @@ const AFTER_ALL: Position = Position(u64::MAX);
 
 impl<'a> Submission<'a> {
     /// Checks the payload's size, and takes one of the places for pending proposals.
-    pub(super) async fn enter(
-        &mut self,
-        limit: usize,
-        command: &Command,
-    ) -> Result<SemaphorePermit<'a>, Error> {
+    pub(super) async fn enter(&mut self, limit: usize, command: &Command) -> Result<Place<'a>, Error> {
         let proposer = self.proposer;
         let size = command.payload.len();
         if size > limit {
             return Err(Error::TooLarge(format!("{size} bytes exceed the limit of {limit}")));
         }
-        let permit = proposer.permits.try_acquire().map_err(|_| proposer.queue.refuse(Refusal::Full))?;
-        self.proxied.uses_reserve |= proposer.outstanding() > MAX_PENDING;
+        let max_pending = proposer.max_pending();
+        let place = proposer
+            .places
+            .try_take(max_pending + RESERVED_PENDING)
+            .ok_or_else(|| proposer.queue.refuse(Refusal::Full))?;
+        self.proxied.uses_reserve |= proposer.outstanding() > max_pending;
         if let Wait::Applied(_) = self.wait
             && let Some(release) = proposer.linger.release_time(proposer.backlog())
             // With keys, a new command need not wait for the backlog.
@@ -42,7 +42,7 @@ impl<'a> Submission<'a> {
         {
             sleep_until(release.min(self.deadline.instant())).await;
         }
-        Ok(permit)
+        Ok(place)
     }
 
     /// Checks a new command against the limits on arrivals, and takes its ticket. Returns whether it must wait for its turn.
@@ -108,6 +108,6 @@ impl Proposer {
 
     /// The number of pending proposals that wait for the log or the replica.
     fn backlog(&self) -> usize {
-        self.outstanding().saturating_sub(MAX_ENRICHING - self.enriching.available_permits())
+        self.outstanding().saturating_sub(self.enriching.taken())
     }
 }

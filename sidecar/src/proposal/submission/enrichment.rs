@@ -4,6 +4,7 @@ use decree_wire::command::Command;
 use tokio::time::Instant;
 
 use super::Submission;
+use crate::proposal::MAX_ENRICHING;
 use crate::proposal::enrich::{Enrich, Failure};
 use crate::proposal::error::Error;
 
@@ -15,7 +16,7 @@ impl Submission<'_> {
     ) -> Result<(), Failure<E>> {
         let proposer = self.proposer;
         let busy = Error::Busy { what: "too many commands are waiting for upstreams" };
-        let _slot = proposer.enriching.try_acquire().map_err(|_| busy)?;
+        let _place = proposer.enriching.try_take(MAX_ENRICHING + proposer.scale.extra()).ok_or(busy)?;
         let started = Instant::now();
         let size = command.payload.len();
         let original = command.fingerprint();

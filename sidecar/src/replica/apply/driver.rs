@@ -9,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use crate::log::StoredEntry;
-use crate::replica::capture::Round;
 use crate::replica::checks::check::Occasion;
 use crate::replica::context::Context;
 use crate::replica::core::applied::Applied;
@@ -28,9 +27,12 @@ mod checks;
 mod follow;
 mod overlap;
 mod reorder;
+mod round_progress;
+mod rounds;
 mod running;
 
 use reorder::Reorderer;
+use round_progress::RoundProgress;
 use running::Running;
 
 /// Applies entries for as long as the replica follows the log without a halt.
@@ -39,6 +41,7 @@ pub(crate) struct Driver<'a> {
     pipeline: &'a mut Pipeline,
     core: Core,
     running: Running,
+    round: RoundProgress,
     reorderer: Option<Box<Reorderer>>,
     /// Every entry before this position has been appended to the core.
     read_to: Position,
@@ -61,6 +64,7 @@ impl<'a> Driver<'a> {
             core,
             reorderer,
             running: Running::new(stop),
+            round: RoundProgress::default(),
             read_to: Position(0),
             next_head_check: Instant::now(),
             stop,
@@ -81,6 +85,7 @@ impl<'a> Driver<'a> {
             while let Some(stored) = entries.next_if(|stored| self.can_append(stored.entry.position)) {
                 self.append(stored)?;
             }
+            self.preview_round();
             let waiting = entries.peek().map(|stored| stored.entry.position);
             if !self.running.is_empty() {
                 self.advance_overlap(true).await?;
@@ -126,6 +131,7 @@ impl<'a> Driver<'a> {
 
     fn update_limit(&mut self) {
         self.core.set_limit(self.context.admission.limit());
+        self.core.set_extra_commands(self.context.options.scale.extra());
     }
 
     async fn perform_effects(&mut self) -> Result<(), Halt> {
@@ -172,6 +178,8 @@ impl<'a> Driver<'a> {
             },
         );
         order.started = self.core.furthest_started();
+        drop(order);
+        self.measure_drain();
     }
 
     async fn perform(&mut self, effect: Effect) -> Result<(), Halt> {
@@ -207,15 +215,6 @@ impl<'a> Driver<'a> {
                 self.pipeline.dispatcher.report.invalidate_state(diagnosis::has_skipped(position))
             }
         }
-    }
-
-    /// Does what the snapshot round at the replica's position requires, if anything.
-    async fn take_part_in_round(&mut self) -> Result<(), Halt> {
-        let Some(task) = self.pipeline.observers.take_snapshot_task() else { return Ok(()) };
-        if let Some(round) = Round::at_checkpoint(self.context, self.pipeline) {
-            round.take_part(task, self.stop).await?;
-        }
-        Ok(())
     }
 
     async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {

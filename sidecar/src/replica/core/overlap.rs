@@ -15,7 +15,7 @@
 //! - At a quiet point, nothing is in flight and no later command has started. These entries need one: a command without
 //!   a key, settings, the start of the class's own snapshot, and a handover's `Begin`. New settings can change how keys
 //!   are derived, so old and new keys never overlap.
-//! - Running ahead is bounded. If outcomes raise the queue to 64 MiB, or the space for large bodies is short, only the
+//! - Running ahead is bounded. If outcomes add 32 MiB to a full queue, or the space for large bodies is short, only the
 //!   oldest command may start.
 //! - A class with keys cannot hand over before a blocked command, because later commands may have been acknowledged.
 //!
@@ -25,6 +25,7 @@
 //! | --- | --- |
 //! | `apply::driver::overlap` | Polls the deliveries, and passes their results to the core |
 //! | `apply::driver::blocked` | Lets a replica become ready despite a blocked key |
+//! | `apply::driver::rounds` | Measures a snapshot's wait for the running commands, and reads its round ahead of them |
 //! | `delivery::pool` | Gives each command in flight a lane: its own connection and retries |
 //! | `journal::early` | Stores the results that lie beyond the checkpoint |
 //! | `state::read_gate` | Coordinates barrier reads with the commands in flight |
@@ -36,7 +37,6 @@ use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::key::{Concurrency, Key};
 use decree_wire::position::Position;
-use decree_wire::snapshot::Step;
 
 use super::decision::Decided;
 use super::run::Conditions;
@@ -50,17 +50,14 @@ pub(super) mod state;
 #[cfg(test)]
 mod tests;
 
+use state::Overlap;
+
 /// Whether the application must have finished every earlier command at `entry`, and begun no later one.
-fn needs_quiet_point(entry: &Decided, conditions: &Conditions<'_>) -> bool {
+fn needs_quiet_point(entry: &Decided, overlap: &Overlap, conditions: &Conditions<'_>) -> bool {
     match (&entry.action, entry.body()) {
         (Action::Deliver, _) => entry.key.is_none(),
         (Action::Halt(_) | Action::HaltAll(_), _) | (_, Body::Control(Control::Settings(_))) => true,
-        (_, Body::Control(Control::Snapshot(round))) => {
-            round.class == entry.role.class
-                && matches!(round.step, Step::Start { .. })
-                && !conditions.is_key_blocked
-        }
-        _ => false,
+        _ => overlap.starts_round(entry) && !conditions.is_key_blocked,
     }
 }
 
@@ -77,6 +74,23 @@ impl Core {
     pub(crate) fn with_proposed_keys(mut self, keys: Option<Concurrency>) -> Self {
         self.decider.propose_keys(keys);
         self
+    }
+
+    /// Takes the number of [extra commands](crate::scale) that this replica may overlap.
+    pub(crate) fn set_extra_commands(&mut self, extra: usize) {
+        self.overlap.extra = extra;
+    }
+
+    /// Whether later commands are held back, because a snapshot waits for the running ones.
+    pub(crate) fn is_draining_for_snapshot(&self) -> bool {
+        let next = self.queue.get(self.overlap.scheduled);
+        self.overlap.running > 0 && next.is_some_and(|next| self.overlap.starts_round(next))
+    }
+
+    /// The entries from `first` on that have no result yet.
+    pub(crate) fn entries_from(&self, first: Position) -> impl Iterator<Item = &Decided> {
+        let start = self.queue.partition_point(|entry| entry.position() < first);
+        self.queue.range(start..).map(Arc::as_ref)
     }
 
     /// Takes the outcome of a command from [`Effect::Start`].
@@ -133,7 +147,7 @@ impl Core {
     /// The part of a step that needs no quiet point. Returns `false` if the first entry needs one, and has it.
     pub(crate) fn step_overlapping(&mut self, conditions: &Conditions<'_>) -> bool {
         while let Some(entry) = self.queue.get(self.overlap.scheduled)
-            && !needs_quiet_point(entry, conditions)
+            && !needs_quiet_point(entry, &self.overlap, conditions)
         {
             self.overlap.schedule(entry);
         }

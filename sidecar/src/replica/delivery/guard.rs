@@ -87,7 +87,8 @@ impl Lane {
         command.awaits_handlers =
             command.awaits_handlers && worker.blocking_process(command.key, limit).is_some();
         if command.slot.is_none() && !command.policy.is_detached {
-            let Ok(slot) = worker.lingering.lock().reserve(limit) else { return Ok(false) };
+            let commands = self.state.status.read().log.scale.commands();
+            let Ok(slot) = worker.lingering.lock().reserve(limit, commands) else { return Ok(false) };
             command.slot = slot;
         }
         Ok(!command.awaits_handlers)

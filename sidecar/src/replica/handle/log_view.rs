@@ -12,6 +12,7 @@ use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::LogTotals;
 use crate::replica::state::ReplicaState;
+use crate::scale::Scale;
 
 /// The settings, totals and schedules in effect. Each call reads them again.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +53,11 @@ impl LogView<'_> {
             Some(concurrency) => (concurrency.key_of(command), concurrency.limit.max(1) as usize),
             None => (None, 1),
         }
+    }
+
+    /// How many commands this replica may overlap, now and after later settings.
+    pub(crate) fn scale(&self) -> Scale {
+        self.state.status.read().log.scale.clone()
     }
 
     /// The key of a read, by the settings at the replica's position.

@@ -24,8 +24,6 @@ mod tests;
 
 use failed::FailedHandlers;
 
-/// Limit on the handlers with open calls. Each holds its responses in memory, and needs a connection to the local API.
-const MAX_CALLING: usize = 128;
 const CALLS_INTERRUPTED: &str = "the sidecar restarted while a handler could make recorded calls";
 
 impl RunningHandler for Slot {
@@ -126,14 +124,18 @@ impl Lingering {
     }
 
     /// The slot for a new handler, if there is a table. Handlers that are overdue after `limit` make room.
-    pub(crate) fn reserve(&mut self, limit: Duration) -> Result<Option<Slot>, Full> {
+    ///
+    /// As many handlers may have open calls as `commands` may overlap. Each holds its responses in memory, and needs a
+    /// connection to the local API.
+    pub(crate) fn reserve(&mut self, limit: Duration, commands: usize) -> Result<Option<Slot>, Full> {
         let Some(table) = self.table.clone() else { return Ok(None) };
         if self.failed.is_full() {
             return Err(Full);
         }
-        if self.handlers.len() >= MAX_CALLING {
+        table.grow(commands);
+        if self.handlers.len() >= commands {
             self.reap();
-            if self.calling().filter(|handler| !handler.is_overdue(limit)).count() >= MAX_CALLING {
+            if self.calling().filter(|handler| !handler.is_overdue(limit)).count() >= commands {
                 return Err(Full);
             }
         }

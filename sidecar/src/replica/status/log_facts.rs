@@ -10,12 +10,14 @@ use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::log_index::LogIndex;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
+use crate::scale::Scale;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogFacts {
     pub(crate) settings: Option<Arc<ActiveSettings>>,
     /// The highest protocol level seen. A replay does not lower it.
     pub(crate) level: u32,
+    pub(crate) scale: Scale,
     pub(crate) totals: Arc<AppliedTotals>,
     pub(crate) schedules: watch::Sender<Arc<ActiveSchedules>>,
     /// When the replica last passed the note of a lagging agent of its class.
@@ -27,6 +29,8 @@ pub(crate) struct LogFacts {
 impl LogFacts {
     pub(crate) fn set_settings(&mut self, settings: &Arc<ActiveSettings>) {
         self.level = self.level.max(settings.log.level());
+        self.scale
+            .set_concurrency(settings.class.extensions.concurrency.as_ref().map_or(0, |keys| keys.limit));
         self.settings = Some(Arc::clone(settings));
     }
 }

@@ -73,6 +73,7 @@ pub(super) fn wire(
             order_file: extensions.order_file.clone(),
             restore_before: extensions.restore_before,
             starts_now: extensions.start_now.contains(&class.name),
+            scale: features.scale.clone(),
         },
         calls: Some(calls.clone()),
         snapshots: Some(SnapshotAccess {

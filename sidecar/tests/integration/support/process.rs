@@ -6,9 +6,11 @@ use std::process::{Child, Command};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
 
 /// Runs the sidecar with an empty environment. It ignores SIGXFSZ, so that [`refuse_writes`] does not kill it.
+/// `OPEN_FILES` in its environment lowers its hard limit on open files.
 pub(crate) fn sidecar() -> Command {
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_decree-sidecar")]);
+    let script = r#"trap '' XFSZ; [ -z "$OPEN_FILES" ] || ulimit -n "$OPEN_FILES"; exec "$0" "$@""#;
+    command.args(["-c", script, env!("CARGO_BIN_EXE_decree-sidecar")]);
     command.env_clear();
     command
 }

@@ -14,11 +14,11 @@ use decree_wire::hook::{
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings,
-    DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
-    INDEXES_LEVEL, NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL,
-    RECORDING_LEVEL, REFUSALS_LEVEL, RESYNC_LEVEL, ROUTES_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL,
-    SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, STREAMED_CALLS_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
-    TOTALS_LEVEL,
+    DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL,
+    HIGH_CONCURRENCY_LEVEL, IMPORT_LEVEL, INDEXES_LEVEL, NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL,
+    READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, REFUSALS_LEVEL, RESYNC_LEVEL, ROUTES_LEVEL, RULES_LEVEL,
+    SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL,
+    STREAMED_CALLS_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::{generator, read_only, resync};
@@ -59,6 +59,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         request::level(&fetched.object).ok().flatten().filter(|level| *level > BASE_LEVEL),
         routes_calls(engine).then_some(ROUTES_LEVEL),
         streams_calls(engine).then_some(STREAMED_CALLS_LEVEL),
+        has_high_concurrency(engine).then_some(HIGH_CONCURRENCY_LEVEL),
         excludes_paths(engine).then_some(BLOCKS_LEVEL),
         opts_in_to(engine, Capability::ChildSeeds).then_some(GENERATOR_7_LEVEL),
         opts_in_to(engine, Capability::HandlerCalls).then_some(GENERATOR_6_LEVEL),
@@ -170,6 +171,11 @@ fn hands_over(engine: &Engine) -> bool {
 
 fn has_keys(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| class.settings.extensions.concurrency.is_some())
+}
+
+fn has_high_concurrency(engine: &Engine) -> bool {
+    let mut keyed = engine.classes.iter().filter_map(|class| class.settings.extensions.concurrency.as_ref());
+    keyed.any(|concurrency| concurrency.extra() > 0)
 }
 
 fn has_subscriptions(engine: &Engine) -> bool {
@@ -298,6 +304,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             STREAMED_CALLS_LEVEL,
             "Responses of upstreams with stream are recorded whole",
         ),
+        (has_high_concurrency(engine), HIGH_CONCURRENCY_LEVEL, "At most 128 commands overlap"),
         (true, requested, "The annotation decree.dev/protocol-level does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
@@ -914,6 +921,24 @@ pub(super) mod tests {
         assert_eq!(next(&engine, &agents(&[13, 13]), Some(11)).0, Some(13));
         let (level, alert) = next(&engine, &agents(&[13, 12]), Some(11));
         assert!(level == Some(11) && alert.unwrap().message.starts_with("concurrency"));
+    }
+
+    #[test]
+    fn at_most_128_commands_overlap_until_every_sidecar_has_level_22() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(128));
+        assert_eq!(next(&engine, &agents(&[22, 22]), Some(21)), (Some(21), None));
+        engine.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(1024));
+        let limit = |levels| {
+            let settings = first_settings(&engine, &agents(levels));
+            settings.classes["opa"].extensions.concurrency.as_ref().unwrap().limit
+        };
+        assert_eq!([limit(&[22, 22]), limit(&[22, 21])], [1024, 128]);
+        assert_eq!(next(&engine, &agents(&[22, 22]), Some(21)), (Some(22), None));
+        let (level, alert) = next(&engine, &agents(&[22, 21]), Some(21));
+        assert!(level == Some(21) && alert.unwrap().message.starts_with("At most 128"));
+        let (level, alert) = next(&engine, &agents(&[22, 22]), Some(13));
+        assert!(level == Some(13) && alert.unwrap().message.contains(KEYS_WARNING));
     }
 
     #[test]

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
-use decree_wire::key::Key;
+use decree_wire::key::{BASE_CONCURRENCY, Key};
 use decree_wire::position::Position;
+use decree_wire::snapshot::{SnapshotEntry, Step};
 
 use crate::replica::core::decision::Decided;
 use crate::replica::core::run::Conditions;
@@ -16,6 +17,9 @@ use crate::replica::schema::EarlyResult;
 /// How far delivery may run ahead of the oldest unfinished command: in entries, and in their bytes and their outcomes'.
 pub(super) const MAX_ENTRIES: usize = 16_384;
 pub(super) const MAX_BYTES: u64 = 32 << 20;
+/// What each [extra command](crate::scale) adds to those. The log grows faster with more commands in flight.
+pub(super) const ENTRIES_PER_COMMAND: usize = MAX_ENTRIES / BASE_CONCURRENCY as usize;
+const BYTES_PER_COMMAND: u64 = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Overlap {
@@ -34,6 +38,10 @@ pub(crate) struct Overlap {
     /// The positions of duplicates that wait, and of their originals.
     pub(super) duplicates: Vec<(Position, Position)>,
     pub(super) bytes: u64,
+    /// The commands that this replica may overlap beyond [`BASE_CONCURRENCY`].
+    pub(super) extra: usize,
+    /// The last request for a snapshot of the class that was scheduled or has left the queue.
+    pub(super) last_snapshot_request: Option<Position>,
 }
 
 fn size(entry: &Decided) -> u64 {
@@ -46,9 +54,36 @@ fn size(entry: &Decided) -> u64 {
     }
 }
 
+/// If `entry` asks for a snapshot of the replica's class, the position that its agent had reached.
+fn snapshot_request(entry: &Decided) -> Option<Position> {
+    match entry.body() {
+        Body::Control(Control::Snapshot(SnapshotEntry {
+            class, step: Step::Start { after, .. }, ..
+        })) => (*class == entry.role.class).then_some(*after),
+        _ => None,
+    }
+}
+
 impl Overlap {
     pub(crate) fn has_capacity(&self, entries: usize) -> bool {
-        entries < MAX_ENTRIES && self.bytes < MAX_BYTES
+        entries < MAX_ENTRIES + self.extra * ENTRIES_PER_COMMAND && self.bytes < self.max_bytes()
+    }
+
+    fn max_bytes(&self) -> u64 {
+        MAX_BYTES + self.extra as u64 * BYTES_PER_COMMAND
+    }
+
+    /// Whether `entry`, which is the next to be scheduled, starts a snapshot round of the class.
+    ///
+    /// All agents ask for a due snapshot at about the same time. A request loses to any that its agent had not processed.
+    pub(super) fn starts_round(&self, entry: &Decided) -> bool {
+        snapshot_request(entry).is_some_and(|after| self.last_snapshot_request <= Some(after))
+    }
+
+    fn note_snapshot_request(&mut self, entry: &Decided) {
+        if snapshot_request(entry).is_some() {
+            self.last_snapshot_request = self.last_snapshot_request.max(Some(entry.position()));
+        }
     }
 
     pub(crate) fn appended(&mut self, entry: &Decided) {
@@ -59,6 +94,7 @@ impl Overlap {
     pub(crate) fn removed(&mut self, entry: &Decided) {
         self.scheduled = self.scheduled.saturating_sub(1);
         self.bytes -= size(entry);
+        self.note_snapshot_request(entry);
         if self.ready.remove(&entry.position()).is_some() {
             self.returned.remove(&entry.position());
             self.release_key(entry);
@@ -67,6 +103,7 @@ impl Overlap {
 
     pub(super) fn schedule(&mut self, entry: &Arc<Decided>) {
         self.scheduled += 1;
+        self.note_snapshot_request(entry);
         if let Action::Duplicate(of) = entry.action {
             self.duplicates.push((entry.position(), of));
         } else if let Some(key) = entry.key
@@ -104,7 +141,9 @@ impl Overlap {
             .extensions
             .concurrency
             .as_ref()
-            .map_or(0, |concurrency| concurrency.limit as usize);
+            .map_or(0, |concurrency| concurrency.limit as usize)
+            .min(BASE_CONCURRENCY as usize + self.extra);
+        let is_full = self.bytes >= self.max_bytes() + MAX_BYTES || conditions.is_short_of_space;
         let Some(from) = conditions.overlap_from else { return Vec::new() };
         let mut started = Vec::new();
         while self.running < limit
@@ -112,9 +151,7 @@ impl Overlap {
         {
             let position = *next.key();
             let entry = next.get();
-            let is_too_far = self.bytes >= 2 * MAX_BYTES
-                || conditions.is_short_of_space
-                || conditions.overlap_until.is_some_and(|last| position > last);
+            let is_too_far = is_full || conditions.overlap_until.is_some_and(|last| position > last);
             if position < from
                 || is_too_far && position != first.position()
                 || self.returned.contains(&position)

@@ -7,10 +7,10 @@ use decree_wire::document::skips::{Place, Skips};
 use decree_wire::key::Concurrency;
 use decree_wire::position::Incarnation;
 use decree_wire::settings::{CONCURRENCY_LEVEL, Dedup, SCRIPTS_LEVEL};
-use decree_wire::snapshot::SnapshotEntry;
+use decree_wire::snapshot::{SnapshotEntry, Step};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::state::{MAX_BYTES, MAX_ENTRIES};
+use super::state::{ENTRIES_PER_COMMAND, MAX_BYTES, MAX_ENTRIES};
 use super::*;
 use crate::log::StoredEntry;
 use crate::replica::core::identity::IdentityKey;
@@ -263,6 +263,32 @@ fn only_the_oldest_command_starts_while_space_is_short() {
 }
 
 #[test]
+fn a_request_for_a_snapshot_that_has_lost_stops_no_key() {
+    let requests = [snapshot_start(2, "a"), keyed(3, 3, 'b'), snapshot_start(4, "a"), keyed(5, 5, 'c')];
+    let mut fixture = Fixture::new(8, commands("a").into_iter().chain(requests));
+    assert_eq!(fixture.step(), ["start [1]"]);
+    assert!(fixture.core.is_draining_for_snapshot());
+    assert_eq!(fixture.finish(1).step(), ["record [1]"]);
+    assert_eq!(fixture.step(), ["record [2]", "Capture"]);
+    assert_eq!(fixture.step(), ["start [3, 5]"]);
+    assert!(!fixture.core.is_draining_for_snapshot());
+}
+
+#[test]
+fn more_than_128_commands_overlap_only_as_far_as_the_replica_allows() {
+    let command = |position: u64| {
+        let extensions = [(KEY.to_owned(), position.to_string())].into();
+        entry(position, Body::Command(Command { extensions, ..Command::default() }))
+    };
+    let mut fixture = Fixture::new(300, (1..=400).map(command));
+    for (extra, running) in [(0, 128), (72, 200), (896, 300)] {
+        fixture.core.set_extra_commands(extra);
+        fixture.step();
+        assert_eq!(fixture.running.len(), running);
+    }
+}
+
+#[test]
 fn duplicates_notes_and_other_classes_drain_nothing_and_a_retry_waits_for_its_original() {
     let later = [keyed(3, 2, 'b'), barrier(4), snapshot_start(5, "other"), keyed(6, 6, 'c')];
     let mut fixture = Fixture::new(8, commands("ab").into_iter().chain(later));
@@ -348,6 +374,12 @@ fn delivery_runs_ahead_by_a_bounded_number_of_entries_and_bytes() {
     let mut fixture = Fixture::new(8, commands("a").into_iter().chain((2..MAX_ENTRIES as u64).map(barrier)));
     assert!(fixture.core.has_capacity());
     fixture.append(barrier(MAX_ENTRIES as u64));
+    assert!(!fixture.core.has_capacity());
+    fixture.core.set_extra_commands(1);
+    for position in 1..=ENTRIES_PER_COMMAND {
+        assert!(fixture.core.has_capacity());
+        fixture.append(barrier((MAX_ENTRIES + position) as u64));
+    }
     assert!(!fixture.core.has_capacity());
 
     let mut fixture = Fixture::new(2, commands("aabc"));

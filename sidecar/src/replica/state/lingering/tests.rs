@@ -13,6 +13,7 @@ use crate::protocol::calls::FailedCall;
 use crate::replica::ports::calls::{AttemptCalls, CallActivity, CallWatch};
 
 const LIMIT: Duration = Duration::from_secs(30);
+const COMMANDS: usize = 128;
 
 /// Calls of which one is always pending, and one has no record.
 #[derive(Debug, Default)]
@@ -76,7 +77,7 @@ impl Pod {
 
     /// Starts a handler in the process `worker`, and returns its offset.
     fn respond(&mut self, position: u64, key: &str, calls: Option<Box<dyn DeliveryCalls>>) -> u64 {
-        let slot = self.lingering.reserve(LIMIT).unwrap().unwrap();
+        let slot = self.lingering.reserve(LIMIT, COMMANDS).unwrap().unwrap();
         let offset = slot.offset();
         let line = format!("R worker {key} {offset}.1:{position}:POST%20/jobs\n");
         self.file.as_file().write_all_at(line.as_bytes(), offset).unwrap();
@@ -164,16 +165,32 @@ async fn overdue_handlers_make_room_but_those_that_wait_for_calls_do_not() {
     for position in 0..SLOTS as u64 {
         pod.respond(position, ANY_KEY, None);
     }
-    assert!(pod.lingering.reserve(LIMIT).is_err());
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_err());
     tokio::time::advance(LIMIT).await;
     let calling: Vec<_> = (1000..)
-        .take(MAX_CALLING)
+        .take(COMMANDS)
         .map(|position| pod.respond(position, ANY_KEY, Some(Box::new(WaitingCalls::default()))))
         .collect();
     tokio::time::advance(LIMIT).await;
-    assert!(pod.lingering.reserve(LIMIT).is_err());
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_err());
     pod.end(calling[0]);
-    assert!(pod.lingering.reserve(LIMIT).is_ok());
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_table_grows_with_the_overlap_and_a_new_sidecar_finds_the_added_slots() {
+    let mut pod = Pod::new();
+    for position in 0..SLOTS as u64 {
+        pod.respond(position, ANY_KEY, None);
+    }
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_err());
+    assert!(pod.lingering.reserve(LIMIT, 1024).is_ok());
+    assert!(pod.respond(SLOTS as u64, ANY_KEY, None) > FILE_BYTES as u64);
+    pod.restart_sidecar();
+    assert_eq!(pod.lingering.handlers.len(), SLOTS + 1);
+    pod.lingering.reset();
+    pod.restart_sidecar();
+    assert!(pod.lingering.handlers.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,12 +249,12 @@ async fn too_many_failures_hold_a_replica_back_only_if_the_others_do_better() {
     let mut pod = Pod::new();
     let activities: Vec<_> = (1..).take(MAX_FAILED + 1).map(|position| pod.fail(position)).collect();
     assert_eq!(pod.closed_after(Duration::ZERO).await, [1]);
-    assert!(pod.lingering.reserve(LIMIT).is_ok());
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_ok());
 
     activities[1].lock().has_missed_call = true;
     pod.lingering.reap();
-    assert!(pod.lingering.reserve(LIMIT).is_err());
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_err());
     activities[1].lock().is_closed = true;
     pod.lingering.reap();
-    assert!(pod.lingering.reserve(LIMIT).is_ok());
+    assert!(pod.lingering.reserve(LIMIT, COMMANDS).is_ok());
 }
