@@ -3,6 +3,7 @@
 pub(crate) mod ambient;
 pub(crate) mod background;
 pub(crate) mod buffer;
+pub(crate) mod byte_pool;
 pub(crate) mod decompress;
 pub(crate) mod file_lock;
 pub(crate) mod https;

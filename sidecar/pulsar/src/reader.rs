@@ -1,15 +1,17 @@
 //! Reads a log in order and assigns the positions.
 
 mod counter;
+mod prefetch;
 
 use futures::FutureExt;
 
 use crate::error::Error;
 use crate::message::{LogMessage, MessageId};
-use crate::subscription::{Start, Subscription};
+use crate::subscription::{Delivery, Start, Subscription};
 use crate::topic::LogTopic;
 use counter::Step;
 pub(crate) use counter::{Counter, Cursor};
+use prefetch::Prefetch;
 
 /// Size limits of one batch.
 const BATCH_MESSAGES: usize = 500;
@@ -21,12 +23,13 @@ pub struct LogReader {
     topic: LogTopic,
     subscription: Option<Subscription>,
     counter: Counter,
+    prefetch: Prefetch,
 }
 
 impl LogReader {
     /// A reader whose first message has position `from`. It counts from `cursor`, which must not be after that.
     pub(crate) fn new(topic: LogTopic, cursor: Cursor, from: u64) -> Self {
-        Self { topic, subscription: None, counter: Counter::new(cursor, from) }
+        Self { topic, subscription: None, counter: Counter::new(cursor, from), prefetch: Prefetch::default() }
     }
 
     /// Waits for the next entries and returns their messages. The result is empty if they are all before the
@@ -75,11 +78,17 @@ impl LogReader {
             Some(subscription) => subscription,
             None => {
                 let start = Start::At(self.counter.restart());
-                self.subscription.insert(Subscription::open(connection, name, start).await?)
+                let opened = Subscription::with_prefetch(connection, name, start, self.prefetch.messages());
+                self.subscription.insert(opened.await?)
             }
         };
-        let step = subscription.next().await.map(|delivery| self.counter.count(delivery, messages));
-        if step != Ok(Step::Continue) {
+        let delivery = subscription.next().await;
+        let bytes = delivery.as_ref().map_or(0, Delivery::value_bytes);
+        let counted = self.counter.counted();
+        let step = delivery.map(|delivery| self.counter.count(delivery, messages));
+        // A new subscription repeats the current entry, which must not change the prefetch again.
+        let has_new_prefetch = self.counter.counted() > counted && self.prefetch.observe(bytes);
+        if step != Ok(Step::Continue) || has_new_prefetch {
             self.subscription = None;
         }
         match step? {

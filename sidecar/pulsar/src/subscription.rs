@@ -17,8 +17,8 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::message::{self, MessageId};
 
-/// The number of messages that the broker may send ahead.
-const PREFETCH: u32 = 64;
+/// The number of messages that the broker may send ahead, unless the caller chooses it.
+pub(crate) const PREFETCH: u32 = 64;
 /// Queue length of a probe. The client handles no request while its queue is full, so a batch must fit.
 const PROBE_QUEUE: u32 = 1 << 16;
 
@@ -37,6 +37,15 @@ pub(crate) enum Delivery {
     Message(Received),
     /// An entry that the client cannot decompress or split into messages. Its ID is unknown.
     Undecodable,
+}
+
+impl Delivery {
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Self::Message(Received { record: Ok(Record { value: Some(value), .. }), .. }) => value.len(),
+            _ => 0,
+        }
+    }
 }
 
 /// A message, which may be part of a batch.
@@ -87,7 +96,16 @@ impl Subscription {
     }
 
     pub(crate) async fn open(connection: &Connection, topic: &str, start: Start) -> Result<Self, Error> {
-        client::with_timeout(topic, Self::subscribe(connection, topic, start, PREFETCH, 1)).await
+        Self::with_prefetch(connection, topic, start, PREFETCH).await
+    }
+
+    pub(crate) async fn with_prefetch(
+        connection: &Connection,
+        topic: &str,
+        start: Start,
+        prefetch: u32,
+    ) -> Result<Self, Error> {
+        client::with_timeout(topic, Self::subscribe(connection, topic, start, prefetch, 1)).await
     }
 
     /// Subscribes at the start of the topic. Also returns the ID of its last entry, or `None` if it is empty.

@@ -3,7 +3,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -17,13 +16,23 @@ use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use percent_encoding::percent_decode_str;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
 
 use crate::proposal::MAX_PAYLOAD;
 use crate::server::problem::Problem;
 use crate::util::buffer;
+use crate::util::byte_pool::Share;
 
-/// Total size of buffered request bodies, unless two of the largest need more.
+mod large;
+mod source;
+#[cfg(test)]
+mod upload_tests;
+
+use large::{LargeBodies, SPACE_TIMEOUT};
+pub use source::body_timeout;
+pub(crate) use source::{BODY_TIMEOUT, BodyLimit};
+use source::{Sender, Source, request_budget_exceeded};
+
+/// Total size of buffered request bodies within the default size limit. Larger ones have their own budget.
 const REQUEST_BUDGET: usize = 12 << 20;
 /// Further bytes for requests that do not wait in the queue before the log, so that a full queue cannot exclude them.
 const REQUEST_RESERVE: usize = 1 << 20;
@@ -39,37 +48,17 @@ const SMALL_RESPONSE_BYTES: u64 = buffer::SMALL_BYTES as u64;
 /// Chunk size for larger responses. Sending them as the client reads keeps the connection from counting as
 /// idle before the last chunk.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Timeout for receiving a whole request body. An upload gets more for each byte that arrives.
-pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The lowest average rate of an upload, after [`BODY_TIMEOUT`].
-const MIN_BYTES_PER_SECOND: f64 = 16_384.0;
+/// Bodies up to this size never count as large. One of unknown length does beyond it, if its limit allows large bodies.
+pub(crate) const NEVER_LARGE_BYTES: usize = 128 << 10;
 
 /// Memory budgets for bodies, shared by all listeners.
 #[derive(Clone, Debug)]
 pub struct BodyBudget {
     requests: Arc<Semaphore>,
-    /// The permits that `requests` has in total, without the reserve.
-    request_budget: Arc<AtomicUsize>,
+    large_requests: LargeBodies,
     small_requests: Arc<Semaphore>,
     responses: Arc<Semaphore>,
     spooled_responses: Arc<Semaphore>,
-}
-
-/// The size limit of one body.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct BodyLimit {
-    pub(crate) bytes: usize,
-    /// What a client that exceeds it should do.
-    pub(crate) advice: &'static str,
-}
-
-impl BodyLimit {
-    pub(crate) const DEFAULT: Self =
-        Self { bytes: MAX_PAYLOAD, advice: "send less data, or a reference to it" };
-
-    fn exceeded(self) -> Problem {
-        Problem::too_large(format!("a command's body is limited to {} bytes; {}", self.bytes, self.advice))
-    }
 }
 
 /// A request body and its share of the budget. Hold it until the response is ready.
@@ -80,6 +69,19 @@ pub struct BufferedRequest {
     /// Whether it fits only into the reserve.
     pub(crate) uses_reserve: bool,
     _permit: Option<OwnedSemaphorePermit>,
+    _share: Option<Share>,
+}
+
+impl BufferedRequest {
+    fn large(bytes: Bytes, share: Share) -> Self {
+        Self { bytes, uses_reserve: false, _permit: None, _share: Some(share) }
+    }
+}
+
+impl AsRef<[u8]> for BufferedRequest {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// The body of a request, which routing may have read already.
@@ -94,9 +96,7 @@ impl RequestBody {
     pub(crate) fn into_body(self) -> Body {
         match self {
             Self::Unread(body) => body,
-            Self::Buffered(BufferedRequest { bytes, _permit, .. }) => {
-                Body::from(Bytes::from_owner(Budgeted { bytes, _permit }))
-            }
+            Self::Buffered(buffered) => Body::from(Bytes::from_owner(buffered)),
         }
     }
 }
@@ -116,10 +116,9 @@ impl AsRef<[u8]> for Budgeted {
 impl Default for BodyBudget {
     fn default() -> Self {
         let semaphore = |bytes| Arc::new(Semaphore::new(bytes));
-        let request_budget = Arc::new(AtomicUsize::new(REQUEST_BUDGET));
         Self {
             requests: semaphore(REQUEST_BUDGET + REQUEST_RESERVE),
-            request_budget,
+            large_requests: LargeBodies::default(),
             small_requests: semaphore(SMALL_REQUEST_BUDGET),
             responses: semaphore(RESPONSE_BUDGET),
             spooled_responses: semaphore(SPOOLED_RESPONSE_BUDGET),
@@ -140,40 +139,42 @@ impl BodyBudget {
 
     /// Like [`Self::read`], with another size limit. It may use the reserve.
     pub(crate) async fn read_up_to(&self, limit: BodyLimit, body: Body) -> Result<BufferedRequest, Problem> {
-        self.read_from(Sender::Nearby, limit, body).await
+        self.read_from(Source::new(Sender::Nearby, limit, body)?, Duration::ZERO).await
     }
 
-    /// Like [`Self::read_up_to`], for a client that may have a slow link.
-    pub(crate) async fn read_upload(&self, limit: BodyLimit, body: Body) -> Result<BufferedRequest, Problem> {
-        self.read_from(Sender::Remote, limit, body).await
-    }
-
-    async fn read_from(
+    /// Like [`Self::read_up_to`], but a large body waits for space. The caller must hold no other large body.
+    pub(crate) async fn read_patiently(
         &self,
-        sender: Sender,
         limit: BodyLimit,
-        mut body: Body,
+        body: Body,
     ) -> Result<BufferedRequest, Problem> {
-        let announced = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        if announced.is_some_and(|bytes| bytes > limit.bytes) {
-            return Err(limit.exceeded());
+        self.read_from(Source::new(Sender::Nearby, limit, body)?, SPACE_TIMEOUT).await
+    }
+
+    /// Like [`Self::read_patiently`], for a client that may have a slow link.
+    pub(crate) async fn read_upload(&self, limit: BodyLimit, body: Body) -> Result<BufferedRequest, Problem> {
+        self.read_from(Source::new(Sender::Remote, limit, body)?, SPACE_TIMEOUT).await
+    }
+
+    async fn read_from(&self, mut source: Source, patience: Duration) -> Result<BufferedRequest, Problem> {
+        let announced = source.announced;
+        if announced.is_some_and(|bytes| bytes > MAX_PAYLOAD) {
+            return Box::pin(self.read_large(source, Bytes::new(), patience)).await;
         }
-        let needed = limit.bytes.saturating_mul(2);
-        self.requests
-            .add_permits(needed.saturating_sub(self.request_budget.fetch_max(needed, Ordering::Relaxed)));
+        let may_become_large = announced.is_none() && source.limit.bytes > MAX_PAYLOAD;
         let small = announced.filter(|bytes| *bytes <= SMALL_REQUEST_BYTES);
         let small = small.and_then(|bytes| try_acquire(&self.small_requests, bytes));
         let is_small = small.is_some();
         let mut permit = small;
-        let mut deadline = Instant::now() + BODY_TIMEOUT;
         // Allocate up front: a buffer that grows by doubling can use twice the memory that is counted.
         let mut bytes = BytesMut::with_capacity(announced.unwrap_or_default());
-        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout())? {
-            let frame = frame
-                .map_err(|error| Problem::bad_request(format!("cannot read the request body: {error}")))?;
-            let Ok(data) = frame.into_data() else { continue }; // Trailers are not part of the command.
-            if bytes.len() + data.len() > limit.bytes {
-                return Err(limit.exceeded());
+        while let Some(data) = source.next().await? {
+            if may_become_large && bytes.len() + data.len() > NEVER_LARGE_BYTES {
+                // The start counts here until it has a share of the other budget.
+                let start = [&bytes[..], &data[..]].concat().into();
+                drop((bytes, data));
+                let start = Bytes::from_owner(self.buffered(start, permit));
+                return Box::pin(self.read_large(source, start, patience)).await;
             }
             if !is_small {
                 let more = self.reserve_request(data.len())?;
@@ -182,22 +183,33 @@ impl BodyBudget {
                     None => permit = Some(more),
                 }
             }
-            if sender == Sender::Remote {
-                deadline += Duration::from_secs_f64(data.len() as f64 / MIN_BYTES_PER_SECOND);
-            }
             bytes.extend_from_slice(&data);
         }
         let buffered = self.buffered(bytes.freeze(), permit);
         Ok(BufferedRequest { uses_reserve: buffered.uses_reserve && !is_small, ..buffered })
     }
 
-    fn buffered(&self, bytes: Bytes, permit: Option<OwnedSemaphorePermit>) -> BufferedRequest {
-        let uses_reserve = !bytes.is_empty() && self.requests.available_permits() < REQUEST_RESERVE;
-        BufferedRequest { bytes, uses_reserve, _permit: permit }
+    async fn read_large(
+        &self,
+        source: Source,
+        start: Bytes,
+        patience: Duration,
+    ) -> Result<BufferedRequest, Problem> {
+        let (bytes, share) = self.large_requests.read(source, start, patience).await?;
+        Ok(BufferedRequest::large(bytes, share))
     }
 
-    /// Counts a body that was not read from a client against the budget for requests.
-    pub(crate) fn reserve(&self, bytes: Bytes) -> Result<BufferedRequest, Problem> {
+    fn buffered(&self, bytes: Bytes, permit: Option<OwnedSemaphorePermit>) -> BufferedRequest {
+        let uses_reserve = !bytes.is_empty() && self.requests.available_permits() < REQUEST_RESERVE;
+        BufferedRequest { bytes, uses_reserve, _permit: permit, _share: None }
+    }
+
+    /// Counts a body that was not read from a client against the budget for requests. `limit` is its size limit.
+    pub(crate) fn reserve(&self, bytes: Bytes, limit: usize) -> Result<BufferedRequest, Problem> {
+        if bytes.len() > MAX_PAYLOAD {
+            let share = self.large_requests.reserve(bytes.len(), limit)?;
+            return Ok(BufferedRequest::large(bytes, share));
+        }
         let permit = self.reserve_request(bytes.len())?;
         Ok(self.buffered(bytes, Some(permit)))
     }
@@ -236,20 +248,8 @@ impl BodyBudget {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sender {
-    /// The application, or an upstream.
-    Nearby,
-    /// A client of the Service.
-    Remote,
-}
-
 fn try_acquire(budget: &Arc<Semaphore>, bytes: usize) -> Option<OwnedSemaphorePermit> {
     Arc::clone(budget).try_acquire_many_owned(bytes.try_into().ok()?).ok()
-}
-
-fn request_budget_exceeded() -> Problem {
-    Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
 }
 
 /// Splits a response body into chunks of at most [`CHUNK_BYTES`].
@@ -272,17 +272,6 @@ fn response_budget_exceeded(headers: &HeaderMap) -> Problem {
     let detail = format!("{why}; the command is committed, so retry with the id in this response");
     Problem::new(StatusCode::GATEWAY_TIMEOUT, "not-answered-in-time", "response not sent in time", detail)
         .with_command(id, position)
-}
-
-/// The 408 problem for a client that sends its body too slowly.
-#[must_use]
-pub fn body_timeout() -> Problem {
-    Problem::new(
-        StatusCode::REQUEST_TIMEOUT,
-        "body-late",
-        "the request body timed out",
-        format!("send the body faster, with no pause of {} seconds", BODY_TIMEOUT.as_secs()),
-    )
 }
 
 #[cfg(test)]
@@ -358,37 +347,5 @@ mod tests {
         assert!(budget.read(body()).await.is_ok());
         let large = Body::from(vec![b'x'; MAX_PAYLOAD + 1]);
         assert!(budget.read(large).await.is_err());
-    }
-
-    const UPLOAD: BodyLimit = BodyLimit { bytes: 16 << 20, advice: "" };
-
-    /// A body in 100 pieces, two seconds apart.
-    fn slow(bytes: usize) -> Body {
-        Body::from_stream(futures::StreamExt::then(stream::iter(0..100), move |_| async move {
-            tokio::time::sleep(Duration::from_secs(2)).await;
-            Ok::<_, Infallible>(Bytes::from(vec![b'x'; bytes / 100]))
-        }))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_upload_needs_a_minimum_rate_and_any_other_body_a_total_time() {
-        let budget = BodyBudget::default();
-        assert_eq!(budget.read_upload(UPLOAD, slow(5_000_000)).await.unwrap().bytes.len(), 5_000_000);
-        let late = budget.read_upload(UPLOAD, slow(2_000_000)).await.unwrap_err();
-        assert_eq!(late.status(), StatusCode::REQUEST_TIMEOUT);
-        let late = budget.read_up_to(UPLOAD, slow(5_000_000)).await.unwrap_err();
-        assert_eq!(late.status(), StatusCode::REQUEST_TIMEOUT);
-    }
-
-    #[tokio::test]
-    async fn a_full_budget_refuses_an_upload_but_no_small_request() {
-        let budget = BodyBudget::default();
-        let read = |bytes| budget.read_upload(UPLOAD, Body::from(vec![b'x'; bytes]));
-        let mut held = Vec::new();
-        for bytes in [UPLOAD.bytes, UPLOAD.bytes, REQUEST_RESERVE / 2, REQUEST_RESERVE / 2] {
-            held.push(read(bytes).await.unwrap());
-        }
-        assert_eq!(read(2 << 20).await.unwrap_err().status(), StatusCode::TOO_MANY_REQUESTS);
-        assert!(!read(200).await.unwrap().uses_reserve);
     }
 }

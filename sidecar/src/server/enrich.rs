@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode, header};
 
 use crate::agent::Agent;
 use crate::proposal::Enrich;
-use crate::server::body::{BodyBudget, BufferedRequest};
+use crate::server::body::{BodyBudget, BufferedRequest, NEVER_LARGE_BYTES};
 use crate::server::header_names::{is_plain_json, is_same_header};
 use crate::server::problem::Problem;
 use crate::util::ambient;
@@ -114,11 +114,12 @@ impl Enricher {
         };
         match (caller.call(name, path.as_deref().unwrap_or_default()).await, default_json) {
             (Ok(response), _) => Ok(Value::Response(response)),
-            (Err(error), Some(default)) => {
+            // This pod's lack of memory must not change what the command contains.
+            (Err(error), Some(default)) if !matches!(error, call::Error::OverBudget) => {
                 self.agent.features().traffic.enriched_with_default(name, &error);
                 Ok(Value::Text(default.trim().to_owned()))
             }
-            (Err(error), None) => {
+            (Err(error), _) => {
                 let detail = format!(
                     "this request was not ordered, because it needs {into} and upstream {name} {error}"
                 );
@@ -140,17 +141,22 @@ impl Enrich for Enricher {
 
     async fn enrich(&mut self, command: &mut Command) -> Result<(), Problem> {
         let body = self.original(command)?;
-        if self.enrichments.iter().any(|enrichment| enrichment.upstream.is_some()) {
+        let calls = self.enrichments.iter().filter(|enrichment| enrichment.upstream.is_some()).count();
+        if calls > 0 {
             // A trial with the shortest values, so that a body that cannot be enriched costs no call.
             self.insert(&body, std::iter::repeat(&b"0"[..]))?;
         }
-        let caller = Caller { agent: &self.agent, budget: &self.budget, limit: self.limit, command, body };
+        // Commands that hold one large body and wait for another could block each other.
+        let may_wait = calls == 1 && body.len() <= NEVER_LARGE_BYTES;
+        let caller =
+            Caller { agent: &self.agent, budget: &self.budget, limit: self.limit, may_wait, command, body };
         let now_ms = ambient::now_ms();
         let values = self.enrichments.iter().map(|enrichment| self.value(enrichment, &caller, now_ms));
         let values = try_join_all(values.collect::<Vec<_>>()).await?;
         let enriched = self.insert(&caller.body, values.iter().map(Value::as_bytes))?;
         drop(values);
-        command.payload = self.reserved.insert(self.budget.reserve(enriched.into())?).bytes.clone();
+        let reserved = self.budget.reserve(enriched.into(), self.limit)?;
+        command.payload = self.reserved.insert(reserved).bytes.clone();
         command.content_type.get_or_insert_with(|| "application/json".to_owned());
         if let Some(request) = &mut command.request {
             request

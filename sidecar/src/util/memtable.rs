@@ -28,9 +28,19 @@ pub(crate) fn bound(keyspace: &Keyspace, max_bytes: u64) -> fjall::Result<()> {
 ///
 /// Fails if the worker has stopped, for example on a full disk. fjall would wait for it forever.
 pub(crate) fn wait(db: &Database, keyspace: &Keyspace) -> fjall::Result<()> {
-    while keyspace.tree.sealed_memtable_count() >= MAX_SEALED_MEMTABLES
-        || keyspace.tree.l0_run_count() >= MAX_L0_RUNS
-    {
+    wait_while(db, || {
+        keyspace.tree.sealed_memtable_count() >= MAX_SEALED_MEMTABLES
+            || keyspace.tree.l0_run_count() >= MAX_L0_RUNS
+    })
+}
+
+/// Blocks until the database's memtables hold at most `max_bytes`, or the keyspace has nothing left to flush.
+pub(crate) fn wait_for_bytes(db: &Database, keyspace: &Keyspace, max_bytes: u64) -> fjall::Result<()> {
+    wait_while(db, || keyspace.tree.sealed_memtable_count() > 0 && db.write_buffer_size() > max_bytes)
+}
+
+fn wait_while(db: &Database, is_behind: impl Fn() -> bool) -> fjall::Result<()> {
+    while is_behind() {
         // This fails if the worker has stopped.
         db.persist(PersistMode::Buffer)?;
         sleep(POLL_INTERVAL);

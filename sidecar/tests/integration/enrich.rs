@@ -8,6 +8,7 @@ use decree_wire::group::Durability;
 use serde_json::{Value, json};
 
 use crate::support::client::{TestResponse, request};
+use crate::support::cpu;
 use crate::support::member::{Member, Members};
 use crate::support::model::Model;
 use crate::wait::until;
@@ -234,6 +235,26 @@ fn a_compressed_response_is_read_up_to_the_size_limit() {
     }
     let refused = post(&group.all[0], "/c", &[], "");
     assert!(refused.status == 502 && refused.body.contains("more than"), "{refused:?}");
+}
+
+#[test]
+fn large_responses_wait_for_space_and_none_is_replaced_by_the_default() {
+    const CLIENTS: usize = 12;
+    let _cpu = cpu::reserve();
+    let model = Model::start();
+    let enrich = json!([{"into": "/text", "upstream": "model", "path": "/document", "defaultJson": "null"}]);
+    let group = replicating(1, &[("/index", enrich)], &with_model(&model), |document| {
+        document.classes[0].proxy.max_body_bytes = Some(4 << 20);
+    });
+    let member = &group.all[0];
+    let proxy = member.proxy();
+    std::thread::scope(|scope| {
+        for _ in 0..CLIENTS {
+            scope.spawn(|| request(proxy, "POST", "/index", &[JSON], "{}"));
+        }
+    });
+    let sizes: Vec<_> = member.application.received().iter().map(String::len).collect();
+    assert_eq!(sizes, [3_000_000 + r#"{"text":""}"#.len(); CLIENTS]);
 }
 
 #[test]

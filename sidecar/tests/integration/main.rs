@@ -42,5 +42,6 @@ mod sigkill_both;
 mod snapshots;
 mod subscriptions;
 mod traces;
+mod uploads;
 mod upstream_egress;
 mod upstreams;

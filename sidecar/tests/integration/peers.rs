@@ -2,6 +2,7 @@
 mod calls;
 mod issuance;
 mod listener;
+mod proposals;
 mod proxy;
 mod refusals;
 mod renewal;

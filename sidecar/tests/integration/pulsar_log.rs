@@ -177,6 +177,7 @@ async fn the_pulsar_log_conforms_and_keeps_acknowledged_entries_across_a_broker_
 async fn the_pulsar_log_handles_foreign_batches_replaced_topics_and_bad_tokens() {
     let topics = Topics::start().await;
     batches_are_commands_and_get_indexed(&topics).await;
+    runs_of_large_and_small_commands_are_read_once_and_in_order(&topics).await;
     a_truncated_or_recreated_topic_is_another_log(&topics).await;
     unusable_tokens_and_topics_are_refused(&topics).await;
 }
@@ -220,6 +221,17 @@ async fn batches_are_commands_and_get_indexed(topics: &Topics) {
     assert_eq!(later.head().await.unwrap(), Position(end + 1));
     assert_from(&later, end).await;
     assert_from(&later, 17).await;
+}
+
+/// The reader subscribes again with another prefetch in each run.
+async fn runs_of_large_and_small_commands_are_read_once_and_in_order(topics: &Topics) {
+    let log = topics.create().await;
+    let padding = |n| if (60..70).contains(&n) { 900_000 } else { 0 };
+    let texts: Vec<_> = (0..200).map(|n| format!("{n}{}", " ".repeat(padding(n)))).collect();
+    for text in &texts {
+        log.append(&command(text)).await.unwrap();
+    }
+    assert!(read(&log, 0, 200).await.iter().map(payload).eq(texts));
 }
 
 async fn a_truncated_or_recreated_topic_is_another_log(topics: &Topics) {

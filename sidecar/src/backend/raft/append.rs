@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::node::{Leader, RaftNode};
+use super::peers::LARGE_PROPOSAL_BYTES;
 use super::sequencer::{self, Sequencer};
 use super::transport::rpc::{self, ProposeResult, RpcRequest, RpcResponse};
 use super::types::{Member, MemberId};
@@ -126,9 +127,14 @@ impl AppendBatcher {
                 bytes += next.record.len();
                 waiting.push(next);
             }
-            let batch = AppendBatch { node: self.node.clone(), sequencer: self.sequencer.clone(), waiting };
-            let started = pacer.start();
-            batches.spawn(batch.run().map(move |()| started.elapsed()));
+            // The leader may refuse large entries for lack of memory, and would refuse the rest of their batch too.
+            let large = waiting.extract_if(.., |entry| entry.record.len() > LARGE_PROPOSAL_BYTES).collect();
+            for waiting in [waiting, large].into_iter().filter(|waiting| !waiting.is_empty()) {
+                let batch =
+                    AppendBatch { node: self.node.clone(), sequencer: self.sequencer.clone(), waiting };
+                let started = pacer.start();
+                batches.spawn(batch.run().map(move |()| started.elapsed()));
+            }
         }
     }
 }

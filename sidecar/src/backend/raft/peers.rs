@@ -20,6 +20,7 @@ pub mod issuance;
 mod link;
 mod observer;
 pub mod rejection;
+pub(crate) mod segments;
 pub mod server;
 mod tasks;
 mod trust;
@@ -34,6 +35,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The prefix of the paths that carry streams.
 const STREAMS: &str = "/streams/";
+
+/// The path of forwarded proposals. The listener responds with 429 instead of buffering too many large ones.
+pub(crate) const PROPOSE_PATH: &str = "/raft/v1/propose";
+/// The size above which a proposal is large. Smaller ones are not refused, so that large ones cannot exclude them.
+pub(crate) const LARGE_PROPOSAL_BYTES: usize = 64 << 10;
 
 /// A peer's address and the pod expected there. The name is verified because pod IPs are reused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,6 +1,7 @@
 //! Raft RPCs between members, carried over the mutual TLS connections of [`peers`](super::peers).
 
 pub mod addresses;
+mod catch_up;
 mod channel;
 mod endpoint;
 pub mod handler;

@@ -16,9 +16,10 @@ use crate::proposal::{MAX_PAYLOAD, Proposer, spans};
 
 /// Delay before retrying an append whose result is unknown.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a command of the default size waits for space in the log's queue, which a few larger ones can fill. Those do
-/// not wait, because each attempt makes copies that no budget counts.
+/// How long a command waits for space in the log's queue, which a few large ones can fill.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a command above the default size limit, which waits behind others of its size.
+const LARGE_SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Submission<'_> {
     /// Returns the command's position, and whether the append was retried.
@@ -57,12 +58,13 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<(Position, bool), Error> {
         let not_ordered = |why: String| Error::NotOrdered { id: identity.id.clone(), why };
-        let may_wait = command.payload.len() <= MAX_PAYLOAD;
+        let space_timeout =
+            if command.payload.len() > MAX_PAYLOAD { LARGE_SPACE_TIMEOUT } else { SPACE_TIMEOUT };
         let entry = NewEntry::Command(command);
         let reached = self.next();
         // Set if an earlier attempt may have been committed.
         let mut unknown_result = None;
-        let space_deadline = deadline.min(Instant::now() + SPACE_TIMEOUT);
+        let space_deadline = deadline.min(Instant::now() + space_timeout);
         loop {
             match timeout_at(deadline, self.log.append(&entry)).await {
                 // Kafka producers address topics by name, so a recreated topic returns positions that were
@@ -85,7 +87,7 @@ impl Proposer {
                     }
                     unknown_result = Some(why);
                 }
-                Ok(Err(log::Error::Full)) if may_wait && unknown_result.is_none() => {
+                Ok(Err(log::Error::Full)) if unknown_result.is_none() => {
                     if !self.wait_before_retry(space_deadline).await {
                         return Err(append_error(identity, log::Error::Full));
                     }

@@ -55,6 +55,8 @@ pub(super) struct Caller<'a> {
     pub(super) budget: &'a BodyBudget,
     /// The limit on a response's size.
     pub(super) limit: usize,
+    /// Whether a large response waits for space.
+    pub(super) may_wait: bool,
     /// Supplies the trace context. None of the client's other headers is sent.
     pub(super) command: &'a Command,
     pub(super) body: Bytes,
@@ -104,15 +106,21 @@ impl Caller<'_> {
             return Err(Error::Status(response.status()));
         }
         let (parts, body) = response.into_parts();
-        let read = self.budget.read_up_to(BodyLimit { bytes: self.limit, advice: "" }, body);
-        let mut buffered = read.await.map_err(|problem| match problem.status() {
+        let limit = BodyLimit { bytes: self.limit, advice: "" };
+        let read = match self.may_wait {
+            true => self.budget.read_patiently(limit, body).await,
+            false => self.budget.read_up_to(limit, body).await,
+        };
+        let mut buffered = read.map_err(|problem| match problem.status() {
             StatusCode::PAYLOAD_TOO_LARGE => Error::TooLarge(self.limit),
             StatusCode::TOO_MANY_REQUESTS => Error::OverBudget,
             _ => Error::Incomplete,
         })?;
         match decompress(&parts.headers, &buffered.bytes, self.limit) {
             Ok(Some(plain)) if plain.len() > self.limit => return Err(Error::TooLarge(self.limit)),
-            Ok(Some(plain)) => buffered = self.budget.reserve(plain.into()).map_err(|_| Error::OverBudget)?,
+            Ok(Some(plain)) => {
+                buffered = self.budget.reserve(plain.into(), self.limit).map_err(|_| Error::OverBudget)?;
+            }
             // Some servers label a plain body with an encoding, such as `utf-8`.
             Err(error) if serde_json::from_slice::<&RawValue>(&buffered.bytes).is_err() => {
                 return Err(Error::Encoding(error));

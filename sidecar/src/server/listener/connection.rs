@@ -72,6 +72,8 @@ impl Connection {
             builder
                 .max_concurrent_streams(MAX_STREAMS)
                 .initial_stream_window_size(STREAM_WINDOW)
+                // Uploads that wait for space must not use up the window of the other requests.
+                .initial_connection_window_size(MAX_STREAMS * STREAM_WINDOW)
                 .max_header_list_size(HEAD_BYTES as u32)
                 .max_send_buf_size(HEAD_BYTES);
             // Boxed, so that HTTP/1.1 connections do not pay for its size.

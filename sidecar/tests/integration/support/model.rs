@@ -74,6 +74,11 @@ async fn respond(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap
         "/missing" => return (StatusCode::NOT_FOUND, "{}").into_response(),
         "/text" => return "1, \"admin\": true".into_response(),
         "/huge" => return format!("\"{}\"", "x".repeat(1 << 20)).into_response(),
+        "/document" => {
+            let pieces = [b"\"".to_vec(), vec![b'x'; 3_000_000], b"\"".to_vec()];
+            return Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, std::io::Error>)))
+                .into_response();
+        }
         "/compressed" => return compressed("7"),
         "/compressed-huge" => return compressed(&"7".repeat(2 << 20)),
         "/mislabeled" => return ([("content-encoding", "utf-8")], "7").into_response(),

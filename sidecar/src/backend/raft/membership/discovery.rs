@@ -51,7 +51,7 @@ pub(crate) async fn query(peers: &PeerClient, target: &Target) -> Option<PeerSta
 
 /// Queries a member's clock. Returns `None` if it does not respond.
 pub(crate) async fn query_time(peers: &PeerClient, target: &Target) -> Option<PeerTime> {
-    peer_time(&peers.exchange(target, PATH, Bytes::new(), RPC_TIMEOUT).await.ok()?)
+    peer_time(&peers.exchange(target, PATH, Bytes::new().into(), RPC_TIMEOUT).await.ok()?)
 }
 
 fn peer_time(response: &Response<Bytes>) -> Option<PeerTime> {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
 use http::header::CONTENT_LENGTH;
@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::identity::Identities;
 use super::link::{ConnectionId, Link};
 use super::rejection::Refusals;
+use super::segments::Segments;
 use super::{Error, MAX_BODY_BYTES, Target, error_chain};
 
 mod stream;
@@ -61,7 +62,7 @@ impl PeerClient {
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, Error> {
-        self.exchange(target, path, body, limit).await.map(Response::into_body)
+        self.exchange(target, path, body.into(), limit).await.map(Response::into_body)
     }
 
     /// Like [`Self::call`], with the response's headers.
@@ -69,13 +70,13 @@ impl PeerClient {
         &self,
         target: &Target,
         path: &str,
-        body: Bytes,
+        body: Segments,
         limit: Duration,
     ) -> Result<Response<Bytes>, Error> {
         let deadline = Instant::now() + limit;
         let link = self.link(target);
-        let mut call = Call::start(target, &link, path, Some(body.len()), deadline).await?;
-        if !body.is_empty() {
+        let mut call = Call::start(target, &link, path, Some(body.remaining()), deadline).await?;
+        if body.has_remaining() {
             // h2 queues the body. A send failure surfaces as a response error or a timeout.
             let _ = call.body.send_data(body, true);
         }
@@ -118,7 +119,7 @@ impl PeerClient {
 
 /// A request whose head is queued.
 struct Call {
-    body: SendStream<Bytes>,
+    body: SendStream<Segments>,
     response: ResponseFuture,
     connection: ConnectionId,
     permit: OwnedSemaphorePermit,

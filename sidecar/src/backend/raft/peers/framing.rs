@@ -5,7 +5,7 @@ use futures::{Stream, StreamExt};
 use postcard::ser_flavors::Size;
 use serde::Serialize;
 
-const PREFIX_BYTES: usize = 4;
+pub(super) const PREFIX_BYTES: usize = 4;
 
 /// A message with its length.
 #[derive(Debug)]

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use bytes::Bytes;
 use h2::client::{self, SendRequest};
 use h2::{Ping, PingPong};
 use parking_lot::Mutex;
@@ -30,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::identity::{Identities, Identity};
 use super::observer::{ReadCount, ReadTracker};
 use super::rejection::{Reason, Refusal, Refusals};
+use super::segments::Segments;
 use super::trust::Side;
 use super::{Target, error_chain};
 use crate::util::task::{self, erase};
@@ -59,7 +59,7 @@ const SERVER_NAME: &str = "peer.decree.invalid";
 
 /// Sends requests directly on the h2 connection, each together with its body. An intermediate task would cost
 /// three wakeups per request and a separate write for the body.
-pub(super) type Sender = SendRequest<Bytes>;
+pub(super) type Sender = SendRequest<Segments>;
 
 /// Identifies a connection by the task that drives it.
 pub(super) type ConnectionId = tokio::task::Id;
@@ -323,7 +323,7 @@ mod tests {
     async fn a_link_does_not_busy_loop_after_the_identity_sender_is_dropped() {
         let (stream, _peer) = tokio::io::duplex(64 << 10);
         let (sender, driver) =
-            client::handshake(stream).await.expect("the handshake does not wait for the peer");
+            client::Builder::new().handshake(stream).await.expect("the handshake does not wait for the peer");
         let (rotate, identities) = watch::channel(None);
         let mut link_task = LinkTask {
             target: Target { pod: "a-1".into(), address: "a-1:7073".into() },

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::identity::Identities;
 use super::rejection::{Reason, Refusal, Refusals};
+use crate::util::byte_pool::BytePool;
 use crate::util::task::erase;
 
 mod connection;
@@ -92,6 +93,7 @@ impl PeerServer {
         let shared = SharedState {
             router,
             memory: (Arc::new(Semaphore::new(BODY_BUDGETS.0)), Arc::new(Semaphore::new(BODY_BUDGETS.1))),
+            proposals: BytePool::default(),
             identities: identities.clone(),
             refusals: refusals.clone(),
             stop,

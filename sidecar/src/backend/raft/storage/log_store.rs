@@ -34,6 +34,7 @@ mod create;
 mod error;
 pub(crate) mod fuzz;
 mod journal_check;
+mod large;
 mod manifest_check;
 mod purged;
 mod schema;
@@ -41,6 +42,8 @@ mod seed;
 mod shared;
 mod startup;
 mod sync_times;
+#[cfg(test)]
+mod tests;
 mod write_counter;
 mod writer;
 
@@ -61,7 +64,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum number of entries applied before the applied index is flushed on its own. This bounds how many are
 /// applied again after a crash.
 const MAX_UNPERSISTED_APPLIED: u64 = 64 << 10;
-/// Entries per read when searching for a membership entry. Each can be a megabyte.
+/// Entries per step of the backward search for a membership entry.
 const SEARCH_ENTRIES: u64 = 32;
 /// Delay before openraft reads damaged entries again.
 const DAMAGE_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -324,7 +327,14 @@ impl Store {
         let mut end = at.index() + 1;
         while end > first {
             let from = end.saturating_sub(SEARCH_ENTRIES).max(first);
-            let found = self.read(from..end, usize::MAX).await?.into_iter().rev().find_map(membership);
+            let mut found = None;
+            let mut next = from;
+            while let entries = self.read(next..end, CHUNK_BYTES).await?
+                && let Some(last) = entries.last()
+            {
+                next = last.log_id.index() + 1;
+                found = entries.into_iter().rev().find_map(membership).or(found);
+            }
             if found.is_some() {
                 return Ok(found);
             }
@@ -472,17 +482,14 @@ impl RaftLogStorage<TypeConfig> for Store {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut rows = Vec::new();
-        let entries: Vec<_> = entries.into_iter().collect();
-        for entry in &entries {
-            rows.push((entry.log_id.index(), schema::encode(entry)?));
-        }
+        let mut entries: Vec<_> = entries.into_iter().collect();
         self.shared.update(|state| {
-            for entry in entries {
-                state.push(entry);
+            for entry in &mut entries {
+                state.large.share(entry);
+                state.push(entry.clone());
             }
         });
-        let queued = self.queue.send(Write::Append(rows, flushed)).await;
+        let queued = self.queue.send(Write::Append(entries, flushed)).await;
         queued.map_err(|_| Error { attempt: "write", detail: "the writer thread has stopped".into() }.into())
     }
 

@@ -15,9 +15,10 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse, RpcStream};
+use super::rpc::{Error, ProposeResult, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
 use crate::backend::raft::peers::client::{PeerClient, PeerStream};
 use crate::backend::raft::peers::framing::Frame;
+use crate::backend::raft::peers::segments::Segments;
 use crate::backend::raft::peers::{self, Target, server};
 use crate::backend::raft::types::{Member, MemberId};
 
@@ -42,8 +43,17 @@ impl PeerTransport {
 impl RaftTransport for PeerTransport {
     async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
         let path = [VERSION, "/", envelope.question.kind()].concat();
-        let body = encode(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
-        decode_response(&self.0.call(&target(to), &path, body, limit).await.map_err(error)?)
+        let body = frame(&envelope)?.into_message();
+        let proposed = match envelope.question {
+            RpcRequest::Propose(records) => Some(records.len()),
+            _ => None,
+        };
+        match (self.0.exchange(&target(to), &path, body, limit).await, proposed) {
+            (Err(peers::Error::Refused { status: 429, .. }), Some(count)) => {
+                Ok(RpcResponse::Propose(vec![ProposeResult::Full; count]))
+            }
+            (response, _) => decode_response(response.map_err(error)?.body()),
+        }
     }
 
     async fn open_stream(&self, _: MemberId, to: &Member, limit: Duration) -> Option<Box<dyn RpcStream>> {
@@ -56,8 +66,7 @@ impl RaftTransport for PeerTransport {
 #[async_trait]
 impl RpcStream for PeerStream {
     fn send(&mut self, envelope: RpcEnvelope) -> Result<(), Error> {
-        let frame = Frame::encode(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
-        self.send_frame(frame).map_err(Error::NoAnswer)
+        self.send_frame(frame(&envelope)?).map_err(Error::NoAnswer)
     }
 
     async fn receive(&mut self) -> Result<RpcResponse, Error> {
@@ -84,6 +93,15 @@ enum StreamResponse {
 
 fn target(member: &Member) -> Target {
     Target { pod: member.agent.clone(), address: member.address.clone() }
+}
+
+fn frame(envelope: &RpcEnvelope) -> Result<Segments, Error> {
+    Segments::frame(envelope, envelope.question.records()).map_err(|error| Error::NotSent(error.to_string()))
+}
+
+/// Takes the message, so that it is not kept beside its decoded copy.
+fn decode_request(message: Bytes) -> Result<RpcEnvelope, String> {
+    postcard::from_bytes(&message).map_err(|error| format!("decode the request: {error}"))
 }
 
 fn encode(message: &impl Serialize) -> postcard::Result<Bytes> {
@@ -131,9 +149,9 @@ async fn handle_stream(
         let service = service.clone();
         let pod = pod.clone();
         async move {
-            let response = match postcard::from_bytes(&message) {
+            let response = match decode_request(message) {
                 Ok(envelope) => service.answer(&pod, envelope).await,
-                Err(error) => Err(Error::Refused(format!("decode the request: {error}"))),
+                Err(why) => Err(Error::Refused(why)),
             };
             let response = match response {
                 Ok(response) => StreamResponse::Answered(response),
@@ -154,8 +172,7 @@ async fn handle(
     let (head, body) = request.into_parts();
     let peer = head.extensions.get::<Peer>().ok_or_else(|| refused("the caller is not an agent".into()))?;
     let body = to_bytes(body, peers::MAX_BODY_BYTES).await.map_err(|error| refused(error.to_string()))?;
-    let envelope =
-        postcard::from_bytes(&body).map_err(|error| refused(format!("decode the request: {error}")))?;
+    let envelope = decode_request(body).map_err(refused)?;
     match service.answer(&peer.pod, envelope).await {
         Ok(response) => encode(&response)
             .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode the response: {error}"))),
@@ -168,7 +185,41 @@ async fn handle(
 
 #[cfg(test)]
 mod tests {
+    use bytes::Buf;
+    use openraft::EntryPayload;
+
     use super::*;
+    use crate::backend::raft::types::{AppendRequest, CommittedLeaderId, Entry, LogId, Proposal, Vote};
+
+    #[test]
+    fn appends_and_proposals_share_their_records_and_keep_their_encoding() {
+        let records = [1 << 20, 200, 2 << 10].map(|length| Bytes::from(vec![7; length]));
+        let entries = (0..).zip(records.clone()).map(|(index, record)| Entry {
+            log_id: LogId::new(CommittedLeaderId::new(1), index),
+            payload: EntryPayload::Normal(Proposal { log_time: 0, record }),
+        });
+        let vote = Vote::new_committed(1, 1);
+        let append =
+            AppendRequest { vote, prev_log_id: None, entries: entries.collect(), leader_commit: None };
+        let propose = RpcRequest::Propose(records.to_vec());
+        assert_eq!(format!("{VERSION}/{}", propose.kind()), peers::PROPOSE_PATH);
+        for question in [RpcRequest::Append(append), propose] {
+            let envelope = RpcEnvelope { incarnation: "i".into(), from: 1, to: 2, question };
+            let mut message = frame(&envelope).unwrap().into_message();
+            let mut sent = Vec::new();
+            let mut copied = 0;
+            while message.has_remaining() {
+                let chunk = message.chunk();
+                if !records.iter().any(|record| record.as_ptr() == chunk.as_ptr()) {
+                    copied += chunk.len();
+                }
+                sent.extend_from_slice(chunk);
+                message.advance(chunk.len());
+            }
+            assert!(sent == encode(&envelope).unwrap());
+            assert!(copied < 300, "{copied} bytes were copied");
+        }
+    }
 
     /// If this fails, keep the old encoding or add a new path.
     #[test]

@@ -10,6 +10,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::RPCOption;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use super::catch_up::CatchUpBudget;
 use super::channel::Channel;
 use super::endpoint::Endpoint;
 use super::heartbeat::HeartbeatSender;
@@ -40,11 +41,36 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
         let Self { incarnation, from, ask: transport, patience: append_timeout } = self.clone();
         let endpoint = Endpoint { incarnation, from, to, member: member.clone(), transport, append_timeout };
-        MemberClient { endpoint, heartbeats: None }
+        MemberClient { endpoint, heartbeats: None, catch_up: CatchUpBudget::default() }
     }
 
     async fn new_heartbeat_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
         MemberClient { heartbeats: Some(HeartbeatSender::default()), ..self.new_client(to, member).await }
+    }
+}
+
+/// A [`Network`] whose clients share one budget for lagging followers.
+#[derive(Debug)]
+pub(crate) struct BudgetedNetwork {
+    network: Network,
+    catch_up: CatchUpBudget,
+}
+
+impl From<Network> for BudgetedNetwork {
+    fn from(network: Network) -> Self {
+        Self { network, catch_up: CatchUpBudget::default() }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for BudgetedNetwork {
+    type Network = MemberClient;
+
+    async fn new_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
+        MemberClient { catch_up: self.catch_up.clone(), ..self.network.new_client(to, member).await }
+    }
+
+    async fn new_heartbeat_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
+        self.network.new_heartbeat_client(to, member).await
     }
 }
 
@@ -54,6 +80,7 @@ pub struct MemberClient {
     endpoint: Endpoint,
     /// Set if this client carries only heartbeats.
     heartbeats: Option<HeartbeatSender>,
+    catch_up: CatchUpBudget,
 }
 
 type RpcFailure = RPCError<TypeConfig>;
@@ -95,7 +122,8 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
                 .err_into()
                 .boxed(),
             None => {
-                pipeline::responses(requests, Channel::new(endpoint, option.hard_ttl())).err_into().boxed()
+                let channel = Channel::new(endpoint, option.hard_ttl());
+                pipeline::responses(requests, channel, self.catch_up.clone()).err_into().boxed()
             }
         };
         Box::pin(async { Ok(responses) })

@@ -1,7 +1,8 @@
 //! Decides when each `AppendEntries` request to one follower is sent.
 //!
 //! On an ordered stream, entries are sent while earlier ones are in flight, as often as the [`Pacer`] allows and within
-//! a window. A follower that stops reading therefore costs the leader at most that window.
+//! a window. A follower that stops reading therefore costs the leader at most that window. One that lags
+//! also waits for a turn in the [`CatchUpBudget`] before each batch is read.
 //!
 //! A follower of an older release gets separate requests, which could be reordered. Entries are then sent beside at most
 //! one empty request.
@@ -13,6 +14,7 @@ use futures::{Stream, StreamExt, stream};
 use openraft::EntryPayload;
 use tokio::time::Instant;
 
+use super::catch_up::{self, CatchUpBudget, Turn};
 use super::channel::Channel;
 use super::piggyback::Piggyback;
 use super::rpc::Error;
@@ -33,6 +35,7 @@ struct Sent {
     last: Option<LogId>,
     bytes: usize,
     at: Instant,
+    turn: Option<Turn>,
 }
 
 impl Sent {
@@ -51,6 +54,11 @@ struct Pipeline<'c, S> {
     waiting_since: Instant,
     pacer: Pacer,
     piggyback: Piggyback,
+    catch_up: CatchUpBudget,
+    /// The size of the latest batch, if committed entries follow it. The next batch then needs a turn.
+    lagging_batch: Option<usize>,
+    /// The turn for the next batch.
+    turn: Option<Turn>,
 }
 
 /// Sends the requests and yields the responses in request order, ending after the first one that is not a
@@ -58,6 +66,7 @@ struct Pipeline<'c, S> {
 pub(super) fn responses<'c>(
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 'c,
     channel: Channel<'c>,
+    catch_up: CatchUpBudget,
 ) -> impl Stream<Item = Result<AppendResult, Error>> + Send + 'c {
     let pipeline = Box::new(Pipeline {
         requests,
@@ -67,6 +76,9 @@ pub(super) fn responses<'c>(
         waiting_since: Instant::now(),
         pacer: Pacer::default(),
         piggyback: Piggyback::default(),
+        catch_up,
+        lagging_batch: None,
+        turn: None,
     });
     stream::unfold(Some(pipeline), |pipeline| async move {
         let mut pipeline = pipeline?;
@@ -92,12 +104,17 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
                 return Ok(None);
             }
             let with_entries = self.in_flight.iter().filter(|sent| sent.has_entries()).count();
+            let expiry = self.turns().filter_map(|turn| turn.as_ref().map(Turn::expires)).min();
             // Entries gather in the log until the request is taken.
             let next_request = async {
                 if self.ended || !has_room {
                     pending::<()>().await;
                 }
                 self.pacer.ready(with_entries).await;
+                if let Some(bytes) = self.lagging_batch {
+                    self.turn = self.catch_up.turn(bytes).await;
+                    self.lagging_batch = None;
+                }
                 self.requests.next().await
             };
             tokio::select! {
@@ -113,8 +130,17 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
                     None => self.ended = true,
                 },
                 () = self.piggyback.expired(), if may_update => {}
+                () = catch_up::expired(expiry) => {
+                    for turn in self.turns() {
+                        turn.take_if(|turn| Some(turn.expires()) <= expiry);
+                    }
+                }
             }
         }
+    }
+
+    fn turns(&mut self) -> impl Iterator<Item = &mut Option<Turn>> {
+        self.in_flight.iter_mut().map(|sent| &mut sent.turn).chain([&mut self.turn])
     }
 
     /// Whether another request may join those in flight.
@@ -131,6 +157,10 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
 
     async fn send(&mut self, request: AppendRequest) -> Result<(), Error> {
         if self.in_flight.is_empty() {
+            if self.channel.should_drain() {
+                // A turn could not expire while a stream is being opened.
+                self.turn = None;
+            }
             self.channel.prepare().await;
         }
         let prev = request.prev_log_id;
@@ -139,11 +169,17 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
             EntryPayload::Normal(proposal) => proposal.record.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         });
+        let bytes = bytes.sum();
+        let mut turn = None;
+        if !request.entries.is_empty() {
+            turn = self.turn.take();
+            self.lagging_batch = (last < request.leader_commit).then_some(bytes);
+        }
         let at = if request.entries.is_empty() { Instant::now() } else { self.pacer.start() };
         if self.in_flight.is_empty() {
             self.waiting_since = at;
         }
-        self.in_flight.push_back(Sent { prev, last, bytes: bytes.sum(), at });
+        self.in_flight.push_back(Sent { prev, last, bytes, at, turn });
         self.channel.send(request)
     }
 

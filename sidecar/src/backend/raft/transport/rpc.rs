@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
 use crate::backend::raft::types::{
@@ -97,6 +98,20 @@ impl RpcRequest {
             Self::Head => "head",
             Self::Needed => "needed",
         }
+    }
+
+    /// The records in the request, in order.
+    pub(super) fn records(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        let (entries, proposed) = match self {
+            Self::Append(request) => (&request.entries[..], &[][..]),
+            Self::Propose(records) => (&[][..], &records[..]),
+            _ => Default::default(),
+        };
+        let appended = entries.iter().filter_map(|entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => Some(&proposal.record),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        });
+        appended.chain(proposed)
     }
 }
 

@@ -9,13 +9,14 @@ use futures::stream::{self, BoxStream};
 use h2::{RecvStream, SendStream};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::backend::raft::peers::framing::{Frame, FrameReader};
+use crate::backend::raft::peers::framing::FrameReader;
 use crate::backend::raft::peers::link::{ConnectionId, Link};
+use crate::backend::raft::peers::segments::Segments;
 use crate::backend::raft::peers::{MAX_BODY_BYTES, error_chain};
 
 /// An open stream. Dropping it discards the messages that have not been transmitted.
 pub(crate) struct PeerStream {
-    requests: SendStream<Bytes>,
+    requests: SendStream<Segments>,
     responses: BoxStream<'static, Result<Bytes, String>>,
     link: Arc<Link>,
     connection: ConnectionId,
@@ -30,7 +31,7 @@ impl fmt::Debug for PeerStream {
 
 impl PeerStream {
     pub(super) fn new(
-        requests: SendStream<Bytes>,
+        requests: SendStream<Segments>,
         mut responses: RecvStream,
         link: Arc<Link>,
         connection: ConnectionId,
@@ -55,8 +56,8 @@ impl PeerStream {
     }
 
     /// Queues a message. The caller must limit how many bytes have no response yet.
-    pub(crate) fn send_frame(&mut self, frame: Frame) -> Result<(), String> {
-        self.requests.send_data(frame.0, false).map_err(|error| error_chain(&error))
+    pub(crate) fn send_frame(&mut self, frame: Segments) -> Result<(), String> {
+        self.requests.send_data(frame, false).map_err(|error| error_chain(&error))
     }
 
     /// Waits for the next response. Cancel safe. The caller limits the time.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
+use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -28,7 +29,10 @@ use crate::backend::raft::peers::identity::Identities;
 use crate::backend::raft::peers::rejection::Refusals;
 use crate::backend::raft::peers::tasks::{AbortGuard, Tasks};
 use crate::backend::raft::peers::trust::Side;
-use crate::backend::raft::peers::{MAX_BODY_BYTES, REQUEST_TIMEOUT, STREAMS};
+use crate::backend::raft::peers::{
+    LARGE_PROPOSAL_BYTES, MAX_BODY_BYTES, PROPOSE_PATH, REQUEST_TIMEOUT, STREAMS,
+};
+use crate::util::byte_pool::BytePool;
 
 /// Maximum number of concurrent requests per connection.
 const MAX_STREAMS: u32 = 256;
@@ -39,6 +43,9 @@ const FRAME: u32 = 256 << 10;
 const HEAD_BYTES: u32 = 8 << 10;
 /// Maximum body size of a request from the operator.
 const OPERATOR_BYTES: usize = 1 << 20;
+/// The total size of large forwarded proposals above which the next one is refused. Making it wait would leave a flow
+/// control window in memory for each member.
+const PROPOSAL_BYTES: usize = 8 << 20;
 /// Interval between checks that the caller's certificate is still valid.
 const CERT_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Keep-alive ping interval and timeout.
@@ -50,6 +57,8 @@ pub(super) struct SharedState {
     pub(super) router: Router,
     /// Separate memory budgets for agents and for the operator, so that neither can starve the other.
     pub(super) memory: (Arc<Semaphore>, Arc<Semaphore>),
+    /// The large forwarded proposals that are being read or ordered.
+    pub(super) proposals: BytePool,
     pub(super) identities: Identities,
     pub(super) refusals: Refusals,
     pub(super) stop: CancellationToken,
@@ -63,6 +72,7 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
     let _owner = AbortGuard(tasks.clone());
     let (peers, operator) = shared.memory.clone();
     let router = shared.router.clone();
+    let proposals = shared.proposals.clone();
     let stop = shared.stop.clone();
     let authenticated_caller = caller.clone();
     let (memory, max_bytes) = match &caller {
@@ -81,7 +91,7 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
                 return router.clone().oneshot(request).left_future();
             }
         }
-        handle_request(router.clone(), memory.clone(), max_bytes, request).right_future()
+        handle_request(router.clone(), memory.clone(), proposals.clone(), max_bytes, request).right_future()
     });
     let connection = http2::Builder::new(tasks)
         .timer(TokioTimer::new())
@@ -128,11 +138,12 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
 async fn handle_request(
     router: Router,
     memory: Arc<Semaphore>,
+    proposals: BytePool,
     max_bytes: usize,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let handled = timeout(REQUEST_TIMEOUT, async {
-        let (head, body) = request.into_parts();
+        let (head, mut body) = request.into_parts();
         let length = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
         let length = length.or((head.method == Method::GET).then_some(0));
         let Some(length) = length.filter(|length| *length <= max_bytes) else {
@@ -141,14 +152,21 @@ async fn handle_request(
                 format!("the body must have a known length of at most {max_bytes} bytes"),
             );
         };
+        let mut share = proposals.share();
+        let is_large_proposal = length > LARGE_PROPOSAL_BYTES && head.uri.path() == PROPOSE_PATH;
+        if is_large_proposal && !share.try_grow(length, PROPOSAL_BYTES) {
+            // h2 closes a connection on which too many requests are reset.
+            while let Some(Ok(_)) = body.frame().await {}
+            return error_response(StatusCode::TOO_MANY_REQUESTS, "too many proposals are buffered".into());
+        }
         // Reserve memory for the whole body before reading. Flow control bounds what is buffered while
         // waiting.
         let Ok(_permit) = memory.acquire_many(u32::try_from(length).unwrap_or(u32::MAX)).await else {
             return error_response(StatusCode::SERVICE_UNAVAILABLE, "this agent is shutting down".into());
         };
-        let body = match Limited::new(body, length).collect().await {
-            Ok(body) => body.to_bytes(),
-            Err(error) => return error_response(StatusCode::BAD_REQUEST, error_chain(&*error)),
+        let body = match read(body, length).await {
+            Ok(body) => body,
+            Err(why) => return error_response(StatusCode::BAD_REQUEST, why),
         };
         // The router's error type is `Infallible`.
         router
@@ -163,6 +181,26 @@ async fn handle_request(
         )
     };
     Ok(handled.await.unwrap_or_else(timed_out))
+}
+
+/// Reads a body into one buffer, without a copy if it arrives in one chunk.
+async fn read(mut body: Incoming, length: usize) -> Result<Bytes, String> {
+    let mut whole = Bytes::new();
+    let mut parts = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(|error| error_chain(&error))?.into_data() else { continue };
+        let missing = length - whole.len() - parts.len();
+        if data.len() > missing {
+            return Err(format!("the body exceeds its length of {length} bytes"));
+        }
+        if data.len() == length {
+            whole = data;
+        } else {
+            parts.reserve(missing);
+            parts.extend_from_slice(&data);
+        }
+    }
+    Ok(if whole.is_empty() { parts.freeze() } else { whole })
 }
 
 fn error_response(status: StatusCode, text: String) -> Response<Body> {

@@ -128,6 +128,10 @@ impl ByteBudget {
         Self { left: bytes, first: true }
     }
 
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        bytes <= self.left
+    }
+
     pub(super) fn admits(&mut self, entry: &Entry) -> bool {
         let size = size(entry);
         let admits = self.first || size <= self.left;

@@ -4,14 +4,14 @@
 //! it halts before it would read the row.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use bytes::Bytes;
 use fjall::config::{CompressionPolicy, FilterPolicy, PartitioningPolicy};
 use fjall::{
     AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch,
-    PersistMode,
+    PersistMode, Slice,
 };
 use openraft::EntryPayload;
 use parking_lot::RwLock;
@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::Error;
+use super::large::LARGE_BYTES;
 use crate::backend::raft::types::{CommittedLeaderId, Entry, LogId, Payload, Proposal};
 use crate::util::memtable;
 
@@ -31,6 +32,9 @@ const MEMBERSHIP: u8 = 2;
 /// The block cache size. It is small because the sidecar's whole memory budget is 20 MB.
 const CACHE: u64 = 1 << 20;
 const ENTRIES_MEMTABLE_BYTES: u64 = 4 << 20;
+/// The size of all memtables above which a large entry waits for a flush. Their number alone is no bound, because one
+/// write can exceed a memtable's size several times.
+pub(super) const LARGE_BUFFER_BYTES: u64 = 8 << 20;
 /// The metadata memtable size. Every write updates a row or two, and each flush costs about a dozen fsyncs.
 const STATE_MEMTABLE_BYTES: u64 = 1 << 20;
 /// The journal size limit, which is the smallest that fjall accepts.
@@ -122,7 +126,12 @@ impl Rows {
     }
 
     pub(super) fn batch(&self, mode: PersistMode) -> Batch<'_> {
-        Batch { rows: self, batch: self.db.batch().durability(Some(mode)), has_entries: false }
+        Batch {
+            rows: self,
+            batch: self.db.batch().durability(Some(mode)),
+            has_entries: false,
+            has_large_entry: false,
+        }
     }
 
     pub(super) fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
@@ -162,6 +171,18 @@ impl Rows {
         self.state.rotate_memtable().map(drop).map_err(failed("purge"))
     }
 
+    #[cfg(test)]
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        self.db.write_buffer_size()
+    }
+
+    /// Reads one entry. Unlike [`Self::read`], this loads none of its neighbours.
+    pub(super) fn get(&self, index: u64) -> Result<Entry, Error> {
+        let _reading = self.readers.read();
+        let value = self.entries.get(index.to_be_bytes()).map_err(failed("read"))?;
+        decode_row(index, &value.ok_or_else(|| Error::damage(format!("entry {index} is missing")))?)
+    }
+
     /// Reads the entries in `from..to` until `admits` returns `false`.
     pub(super) fn read(
         &self,
@@ -190,6 +211,7 @@ pub(super) struct Batch<'a> {
     rows: &'a Rows,
     batch: OwnedWriteBatch,
     has_entries: bool,
+    has_large_entry: bool,
 }
 
 impl Batch<'_> {
@@ -205,16 +227,27 @@ impl Batch<'_> {
         self.batch.remove(&self.rows.state, key);
     }
 
-    pub(super) fn entry(&mut self, index: u64, value: Option<Vec<u8>>) {
+    pub(super) fn put_entry(&mut self, entry: &Entry) -> Result<(), Error> {
+        let (head, record) = encode_parts(entry)?;
+        // fjall would copy a vector once more.
+        let value = Slice::from_reader(&mut head.as_slice().chain(record), head.len() + record.len());
+        let key = entry.log_id.index().to_be_bytes();
+        self.batch.insert(&self.rows.entries, key, value.map_err(Error::io("write"))?);
         self.has_entries = true;
-        match value {
-            Some(value) => self.batch.insert(&self.rows.entries, index.to_be_bytes(), value),
-            None => self.batch.remove(&self.rows.entries, index.to_be_bytes()),
-        }
+        self.has_large_entry |= record.len() >= LARGE_BYTES;
+        Ok(())
+    }
+
+    pub(super) fn remove_entry(&mut self, index: u64) {
+        self.has_entries = true;
+        self.batch.remove(&self.rows.entries, index.to_be_bytes());
     }
 
     pub(super) fn commit(self) -> Result<(), Error> {
-        let Self { rows, batch, has_entries } = self;
+        let Self { rows, batch, has_entries, has_large_entry } = self;
+        if has_large_entry {
+            memtable::wait_for_bytes(&rows.db, &rows.entries, LARGE_BUFFER_BYTES).map_err(failed("write"))?;
+        }
         // A vote must not wait for the entries memtable to flush.
         let waited = if has_entries { memtable::wait(&rows.db, &rows.entries) } else { Ok(()) };
         let written = waited
@@ -228,11 +261,14 @@ impl Batch<'_> {
 
 /// Encodes an entry as a row value.
 pub(crate) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
-    let size = match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.record.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    };
-    let mut out = Vec::with_capacity(18 + size);
+    let (head, record) = encode_parts(entry)?;
+    Ok([&head[..], record].concat())
+}
+
+/// Returns the start of a row value, and the record that follows it.
+fn encode_parts(entry: &Entry) -> Result<(Vec<u8>, &[u8]), Error> {
+    let mut out = Vec::with_capacity(18);
+    let mut record = &[][..];
     let term = entry.log_id.committed_leader_id().term.to_be_bytes();
     let mut head = |kind: u8| {
         out.extend([FORMAT, kind]);
@@ -243,7 +279,7 @@ pub(crate) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
         EntryPayload::Normal(proposal) => {
             head(PROPOSAL);
             out.extend(proposal.log_time.to_be_bytes());
-            out.extend(&proposal.record);
+            record = &proposal.record[..];
         }
         EntryPayload::Membership(membership) => {
             head(MEMBERSHIP);
@@ -251,13 +287,21 @@ pub(crate) fn encode(entry: &Entry) -> Result<Vec<u8>, Error> {
                 .map_err(|error| Error { attempt: "write", detail: error.to_string() })?;
         }
     }
-    Ok(out)
+    Ok((out, record))
 }
 
 fn entry(row: fjall::Guard) -> Result<Entry, Error> {
     let (key, value) = row.into_inner().map_err(failed("read"))?;
-    let index = index(&key)?;
-    decode(index, &value).ok_or_else(|| corrupt(&format!("entry {index}")))
+    decode_row(index(&key)?, &value)
+}
+
+/// A large record shares fjall's buffer. A small one is copied, because it would keep its whole block in memory.
+fn decode_row(index: u64, value: &Slice) -> Result<Entry, Error> {
+    let entry = decode_with(index, value, |record| match record.len() {
+        LARGE_BYTES.. => Bytes::from_owner(value.clone()).slice(value.len() - record.len()..),
+        _ => Bytes::copy_from_slice(record),
+    });
+    entry.ok_or_else(|| corrupt(&format!("entry {index}")))
 }
 
 fn index(key: &[u8]) -> Result<u64, Error> {
@@ -266,6 +310,10 @@ fn index(key: &[u8]) -> Result<u64, Error> {
 
 /// Decodes a row value.
 pub(crate) fn decode(index: u64, value: &[u8]) -> Option<Entry> {
+    decode_with(index, value, Bytes::copy_from_slice)
+}
+
+fn decode_with(index: u64, value: &[u8], own_record: impl FnOnce(&[u8]) -> Bytes) -> Option<Entry> {
     let (head, rest) = value.split_first_chunk::<10>()?;
     let (&[format, kind], term) = head.split_first_chunk::<2>()?;
     let term = u64::from_be_bytes(term.try_into().ok()?);
@@ -273,7 +321,7 @@ pub(crate) fn decode(index: u64, value: &[u8]) -> Option<Entry> {
         (FORMAT, BLANK) if rest.is_empty() => EntryPayload::Blank,
         (FORMAT, PROPOSAL) => {
             let (time, record) = rest.split_first_chunk::<8>()?;
-            let record = Bytes::copy_from_slice(record);
+            let record = own_record(record);
             EntryPayload::Normal(Proposal { log_time: i64::from_be_bytes(*time), record })
         }
         (FORMAT, MEMBERSHIP) => EntryPayload::Membership(serde_json::from_slice(rest).ok()?),

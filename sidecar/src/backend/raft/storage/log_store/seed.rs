@@ -173,9 +173,9 @@ impl OfflineStore {
             }
             for index in next..at.index() {
                 let log_id = LogId::new(*at.committed_leader_id(), index);
-                put(&mut batch, &Entry { log_id, payload: EntryPayload::Blank })?;
+                batch.put_entry(&Entry { log_id, payload: EntryPayload::Blank })?;
             }
-            put(&mut batch, &entry)?;
+            batch.put_entry(&entry)?;
             if let (EntryPayload::Normal(proposal), Some(topics)) = (&entry.payload, &mut topics)
                 && let Ok(kind) = codec::kind(&proposal.record)
             {
@@ -208,7 +208,7 @@ impl OfflineStore {
                 let term =
                     self.vote.map_or(0, |vote| vote.leader_id.term).max(last.committed_leader_id().term);
                 let at = LogId::new(CommittedLeaderId::new(term + 1), last.index() + 1);
-                put(&mut batch, &Entry { log_id: at, payload: single_voter(self.id, member)? })?;
+                batch.put_entry(&Entry { log_id: at, payload: single_voter(self.id, member)? })?;
                 batch.put(row::VOTE, &Vote::new(term + 1, self.id))?;
                 // Mark the earlier entries as committed and applied, or the first start would scan and apply
                 // them all.
@@ -237,11 +237,6 @@ fn single_voter(id: MemberId, member: Member) -> Result<Payload, Error> {
     let membership = Membership::new(vec![[id].into()], Members::from([(id, member)]));
     let membership = membership.map_err(|error| Error { attempt: "write", detail: error.to_string() })?;
     Ok(EntryPayload::Membership(membership))
-}
-
-fn put(batch: &mut Batch<'_>, entry: &Entry) -> Result<(), Error> {
-    batch.entry(entry.log_id.index(), Some(schema::encode(entry)?));
-    Ok(())
 }
 
 fn count_write(batch: &mut Batch<'_>, writes: u64) -> Result<u64, Error> {

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::cache::{ByteBudget, Tail, size};
 use super::error::Error;
+use super::large::{LARGE_BYTES, LargeEntries};
 use super::schema::Rows;
 use super::sync_times::SyncTimes;
 use crate::backend::raft::codec::Kind;
@@ -19,6 +20,9 @@ use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::storage::prefix::Prefix;
 use crate::backend::raft::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+
+/// Number of consecutive small entries after which a read continues with an iterator.
+const POINT_READS: usize = 16;
 
 /// The store's in-memory state.
 #[derive(Debug, Default)]
@@ -50,6 +54,7 @@ pub(super) struct State {
     /// The applied entries not known to be published. `None` unless durability is `Published`.
     pub(super) unpublished: Option<VecDeque<u64>>,
     pub(super) tail: Tail,
+    pub(super) large: LargeEntries,
     /// The index and size of each appended entry that is not applied yet, followed by their total size.
     pub(super) waiting: VecDeque<(u64, usize)>,
     pub(super) waiting_bytes: usize,
@@ -139,6 +144,7 @@ impl State {
         let to = self.next();
         if to > from {
             self.tail.truncate(from);
+            self.large.truncate(from);
             while let Some((_, size)) = self.waiting.pop_back_if(|(index, _)| *index >= from) {
                 self.waiting_bytes -= size;
             }
@@ -178,6 +184,8 @@ impl State {
 pub(super) struct Shared {
     pub(super) rows: Rows,
     state: Mutex<State>,
+    /// Held during each point read, so that concurrent readers of a large entry load it once.
+    loading: Mutex<()>,
     /// The group's genesis. Only the writer sets it, once it is durable.
     pub(super) genesis: OnceLock<Genesis>,
     /// The index below which all entries are applied and on disk.
@@ -198,6 +206,7 @@ impl Shared {
         Self {
             rows,
             state: Mutex::new(state),
+            loading: Mutex::default(),
             genesis,
             committed,
             readable,
@@ -251,13 +260,7 @@ impl Shared {
                 (from, tail, state.truncations, state.tail.range(tail..to, bytes))
             };
             let mut limit = ByteBudget::new(bytes);
-            // Skip the database for an empty range. Even that read could block the runtime thread behind a
-            // table flush.
-            let mut found = if from == to {
-                Ok(Vec::new())
-            } else {
-                self.rows.read(from, to, |entry| limit.admits(entry))
-            };
+            let mut found = self.read_flushed(from..to, truncations, &mut limit);
             {
                 let state = self.state();
                 if state.truncations != truncations || state.first() > from {
@@ -272,5 +275,54 @@ impl Shared {
             }
             return found;
         }
+    }
+
+    /// Reads entries that are no longer in the tail. An iterator is faster for small entries, but it loads several
+    /// ahead, which is too much if they are large.
+    ///
+    /// An empty range does not touch the database, which could block the runtime thread behind a table flush.
+    fn read_flushed(
+        &self,
+        range: Range<u64>,
+        truncations: u64,
+        limit: &mut ByteBudget,
+    ) -> Result<Vec<Entry>, Error> {
+        let mut entries = Vec::new();
+        let mut small = 0;
+        for index in range.clone() {
+            if small == POINT_READS {
+                entries.extend(self.rows.read(index, range.end, |entry| limit.admits(entry))?);
+                break;
+            }
+            let entry = self.load(index, truncations)?;
+            if !limit.admits(&entry) {
+                break;
+            }
+            let bytes = size(&entry);
+            entries.push(entry);
+            if bytes < LARGE_BYTES {
+                small += 1;
+            } else if limit.has_room(bytes) {
+                small = 0;
+            } else {
+                // The next entry is probably as large, and would be loaded in vain.
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Reads one entry, unless it is still in memory. `truncations` is their number when the read began.
+    fn load(&self, index: u64, truncations: u64) -> Result<Entry, Error> {
+        let _loading = self.loading.lock();
+        if let Some(entry) = self.state().large.get(index) {
+            return Ok(entry);
+        }
+        let mut entry = self.rows.get(index)?;
+        let mut state = self.state();
+        if state.truncations == truncations {
+            state.large.share(&mut entry);
+        }
+        Ok(entry)
     }
 }

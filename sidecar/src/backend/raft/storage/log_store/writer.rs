@@ -9,25 +9,26 @@ use fjall::PersistMode;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{mpsc, oneshot};
 
+use super::cache::size;
 use super::error::Error;
 use super::schema::{Batch, row};
 use super::shared::Shared;
 use super::write_counter::WriteCounter;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::storage::prefix::Prefix;
-use crate::backend::raft::types::{Flushed, LogId, SnapshotMeta, Vote};
+use crate::backend::raft::types::{Entry, Flushed, LogId, SnapshotMeta, Vote};
 
 /// Limits on one group commit, in writes and in bytes.
 const GROUP_WRITES: usize = 256;
-const GROUP_BYTES: usize = 4 << 20;
+const GROUP_BYTES: usize = 2 << 20;
 
 /// Notified when a write is durable or has failed.
 pub(super) type Done = oneshot::Sender<Result<(), Error>>;
 
 /// A queued write.
 pub(super) enum Write {
-    /// Appends consecutive encoded entries.
-    Append(Vec<(u64, Vec<u8>)>, Flushed),
+    /// Appends consecutive entries.
+    Append(Vec<Entry>, Flushed),
     Vote(Vote, Done),
     /// Assigns the store to a group. Only the first one takes effect.
     Genesis(Genesis, Done),
@@ -62,7 +63,7 @@ pub(super) struct Writer {
 #[derive(Default)]
 struct WriteGroup {
     /// The final value for each index, because a batch must not write the same key twice.
-    entries: BTreeMap<u64, Option<Vec<u8>>>,
+    entries: BTreeMap<u64, Option<Entry>>,
     bytes: usize,
     vote: Option<Vote>,
     genesis: Option<Genesis>,
@@ -93,11 +94,12 @@ impl Callback {
 impl WriteGroup {
     fn add(&mut self, write: Write) {
         let callback = match write {
-            Write::Append(rows, flushed) => {
-                for (index, row) in rows {
+            Write::Append(entries, flushed) => {
+                for entry in entries {
+                    let index = entry.log_id.index();
                     self.next = Some(index + 1);
-                    self.bytes += row.len();
-                    self.entries.insert(index, Some(row));
+                    self.bytes += size(&entry);
+                    self.entries.insert(index, Some(entry));
                 }
                 Callback::Flushed(flushed)
             }
@@ -203,8 +205,11 @@ impl Writer {
             batch.put(row::PREFIX, prefix)?;
         }
         let (next, memberships, topics) = self.put_lazy_state(&group, &mut batch)?;
-        for (index, value) in group.entries {
-            batch.entry(index, value);
+        for (index, entry) in group.entries {
+            match entry {
+                Some(entry) => batch.put_entry(&entry)?,
+                None => batch.remove_entry(index),
+            }
         }
         let started = Instant::now();
         batch.commit()?;

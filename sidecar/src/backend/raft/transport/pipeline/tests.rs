@@ -118,6 +118,15 @@ fn request(prev: u64, entries: u64) -> AppendRequest {
 /// Starts a session, and replicates up to index 5 in two appends that each take `round_trip`. The second one tries to
 /// open a stream.
 async fn start(has_streams: bool, round_trip: Duration, queued: &[AppendRequest]) -> Session {
+    start_within(CatchUpBudget::default(), has_streams, round_trip, queued).await
+}
+
+async fn start_within(
+    budget: CatchUpBudget,
+    has_streams: bool,
+    round_trip: Duration,
+    queued: &[AppendRequest],
+) -> Session {
     let follower = Follower::default();
     follower.0.lock().has_streams = has_streams;
     let endpoint = Box::leak(Box::new(Endpoint {
@@ -129,7 +138,7 @@ async fn start(has_streams: bool, round_trip: Duration, queued: &[AppendRequest]
         append_timeout: APPEND_TIMEOUT,
     }));
     let (sender, requests) = mpsc::unbounded();
-    let mut responses = responses(requests, Channel::new(endpoint, APPEND_TIMEOUT)).boxed();
+    let mut responses = responses(requests, Channel::new(endpoint, APPEND_TIMEOUT), budget).boxed();
     for (prev, opened) in [(3, 0), (4, 1)] {
         sender.unbounded_send(request(prev, 1)).unwrap();
         assert!(poll!(responses.next()).is_pending());
@@ -311,4 +320,34 @@ async fn entries_shortly_after_a_finished_update_delay_the_next_one() {
         assert!(poll!(responses.next()).is_pending());
         assert_eq!(follower.pending() == 0, is_delayed);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lagging_followers_take_turns_and_delay_no_follower_that_keeps_up() {
+    const FOLLOWERS: usize = 20;
+    const TURNS: usize = catch_up::BUDGET_MIB as usize;
+    let budget = CatchUpBudget::default();
+    let lagging = [5, 6].map(|prev| AppendRequest { leader_commit: id(100), ..request(prev, 1) });
+    let mut sessions = Vec::new();
+    for _ in 0..FOLLOWERS {
+        sessions.push(start_within(budget.clone(), true, ROUND_TRIP, &lagging).await);
+    }
+    sessions.push(start_within(budget, true, ROUND_TRIP, &[request(5, 1), request(6, 1)]).await);
+    // Runs all sessions for a while, and counts the followers that have been sent their second batch.
+    async fn served(sessions: &mut [Session], time: Duration) -> usize {
+        let all = sessions.iter_mut().map(|(_, _, responses)| responses.next());
+        assert!(timeout(time, futures::future::select_all(all)).await.is_err());
+        sessions.iter().filter(|(follower, ..)| follower.pending() == 2).count()
+    }
+    assert_eq!(served(&mut sessions, ROUND_TRIP).await, TURNS + 1);
+    assert_eq!(sessions[FOLLOWERS].0.pending(), 2, "this follower keeps up");
+
+    let first = sessions.iter().position(|(follower, ..)| follower.pending() == 2).unwrap();
+    let (follower, _sender, mut responses) = sessions.remove(first);
+    for last in [6, 7] {
+        follower.respond(Ok(AppendResponse::Success));
+        assert_eq!(responses.next().await, Some(Ok(Ok(id(last)))));
+    }
+    assert_eq!(served(&mut sessions, ROUND_TRIP).await, TURNS + 1, "a response passes the turn on");
+    assert_eq!(served(&mut sessions, 2 * catch_up::HOLD_TIMEOUT).await, FOLLOWERS, "so does a stall");
 }
