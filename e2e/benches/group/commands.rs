@@ -14,12 +14,12 @@ use serde_json::json;
 use crate::etcd;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Delivery {
+pub(crate) enum Delivery {
     OneByOne,
     Batches,
 }
 
-async fn start_groups(builds: &[Build], delivery: Delivery) -> Result<Vec<(&str, Group)>> {
+pub(crate) async fn start_groups(builds: &[Build], delivery: Delivery) -> Result<Vec<(&str, Group)>> {
     start_apart(builds, delivery, Duration::ZERO).await
 }
 

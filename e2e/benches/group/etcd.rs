@@ -18,6 +18,7 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
+pub(crate) const NAME: &str = "etcd";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const PUT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -96,21 +97,31 @@ impl Cluster {
         builds: &[(&str, S)],
         run: impl AsyncFn(&S, Load) -> Result<Sample>,
     ) -> Result<()> {
-        rates.compare(work, builds, run, "etcd", async |load| self.write(load).await).await
+        let value = || Bytes::from_static(&[7; PAYLOAD]);
+        rates.compare(work, builds, run, NAME, async |load| self.write(load, value).await).await
     }
 
-    async fn write(&self, load: Load) -> Result<Sample> {
+    /// Each put has a new key, and the next result of `value`.
+    pub(crate) async fn write(
+        &self,
+        load: Load,
+        value: impl Fn() -> Bytes + Clone + Send + 'static,
+    ) -> Result<Sample> {
         static KEYS: AtomicU64 = AtomicU64::new(0);
         let mut running = Vec::new();
         for member in load.servers(&self.clients) {
             let connection = connect(member).await?;
+            let value = value.clone();
             running.push(repeat_for(load.duration, move || {
                 let key = format!("key-{}", KEYS.fetch_add(1, Ordering::Relaxed));
-                put(connection.clone(), key)
+                put(connection.clone(), key, value())
             }));
         }
-        let pids: Vec<_> = self.children.iter().map(Child::id).collect();
-        run_clients(&pids, running).await
+        run_clients(&self.pids(), running).await
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.children.iter().map(Child::id).collect()
     }
 }
 
@@ -131,10 +142,9 @@ async fn connect(to: SocketAddr) -> Result<SendRequest<Full<Bytes>>> {
 
 /// Sends an `etcdserverpb.PutRequest`: key in field 1 and value in field 2, after gRPC's flag and length
 /// prefix.
-async fn put(mut connection: SendRequest<Full<Bytes>>, key: String) -> Result<()> {
-    let value = [7_u8; PAYLOAD];
+async fn put(mut connection: SendRequest<Full<Bytes>>, key: String, value: Bytes) -> Result<()> {
     let mut message = BytesMut::new();
-    for (field, bytes) in [(0x0a, key.as_bytes()), (0x12, &value)] {
+    for (field, bytes) in [(0x0a, key.as_bytes()), (0x12, &value[..])] {
         message.put_u8(field);
         let mut length = bytes.len();
         while length >= 0x80 {

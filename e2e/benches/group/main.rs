@@ -7,7 +7,9 @@ mod applied;
 mod commands;
 mod etcd;
 mod servers;
+mod sizes;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -36,6 +38,9 @@ struct Arguments {
     clients: Vec<usize>,
     #[command(flatten)]
     builds: BuildArguments,
+    /// Use this etcd binary instead of building one
+    #[arg(long)]
+    etcd: Option<PathBuf>,
     #[command(flatten)]
     report: Report,
     /// Spread the writing clients over the members, instead of connecting them to the leader
@@ -51,6 +56,10 @@ struct Arguments {
     /// Measure applied commands with each of these round trips between the members instead, in milliseconds
     #[arg(long, value_delimiter = ',', conflicts_with = "applied")]
     round_trips: Vec<u64>,
+    /// Measure applied commands with bodies of each of these sizes instead, in KB
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["applied", "round_trips"])]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=sizes::MAX_KILOBYTES))]
+    sizes: Vec<u16>,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -88,13 +97,21 @@ async fn run(arguments: Arguments, builds: &[Build], parts: &Parts, progress: &P
         clients: arguments.clients,
         is_spread: arguments.spread,
     };
-    parts.ensure_etcd(progress)?;
-    let etcd = parts.etcd.join("etcd");
+    let etcd = match arguments.etcd {
+        Some(etcd) => etcd,
+        None => {
+            parts.ensure_etcd(progress)?;
+            parts.etcd.join("etcd")
+        }
+    };
     if !arguments.round_trips.is_empty() {
         for millis in arguments.round_trips {
             commands::apart(&rates, builds, &etcd, Duration::from_millis(millis)).await?;
         }
         return Ok(());
+    }
+    if !arguments.sizes.is_empty() {
+        return sizes::compare(&rates, builds, &etcd, &arguments.sizes).await;
     }
     let etcd = etcd::Cluster::start(&etcd, Duration::ZERO).await?;
     if arguments.applied.is_empty() {

@@ -47,6 +47,11 @@ pub fn peak_resident_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "VmHWM:")
 }
 
+/// An estimate of the peak without the program's own pages: the peak resident set size, minus what is file-backed now.
+pub fn peak_anonymous_kib(pid: u32) -> Result<u64> {
+    Ok(peak_resident_kib(pid)?.saturating_sub(program_kib(pid)?))
+}
+
 /// File-backed resident memory, which is shared with other processes that run the same binary.
 pub fn program_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "RssFile:")

@@ -4,6 +4,7 @@
 
 mod operator;
 mod repair;
+mod server;
 
 mod backup;
 mod brokers;
@@ -19,6 +20,7 @@ mod group_restore;
 mod group_rollouts;
 mod large_bodies;
 mod large_state;
+mod memory_limit;
 mod network_policies;
 mod pulsar;
 mod recorded_calls;

@@ -39,30 +39,44 @@ impl Rates {
         run_baseline: impl AsyncFn(Load) -> Result<Sample>,
     ) -> Result<()> {
         for &clients in &self.clients {
-            let load = self.load(clients);
-            let warm_up = Load { duration: load.duration / 2, ..load };
-            run_baseline(warm_up).await?;
-            for (_, system) in builds {
-                run(system, warm_up).await?;
-            }
-            let mut baseline_samples = Vec::new();
-            let mut samples = vec![Vec::new(); builds.len()];
-            for turn in turns(self.report.rounds, builds.len()) {
-                match turn {
-                    Turn::Baseline => baseline_samples.push(run_baseline(load).await?),
-                    Turn::Build(n) => samples[n].push(run(&builds[n].1, load).await?),
-                }
-            }
             let work = with_clients(work, clients);
-            eprintln!("{work}\n  {baseline}: {}", diagnostics(&baseline_samples));
-            let mut rows = Vec::new();
-            for ((build, _), samples) in builds.iter().zip(&samples) {
-                eprintln!("  {build}: {}", diagnostics(samples));
-                rows.push(Row { build, measured: series(samples), baseline: series(&baseline_samples) });
-            }
+            let rows = self.measure(&work, clients, builds, &run, baseline, &run_baseline).await?;
             self.report.add(&work, baseline, Quantity::Rate, &rows)?;
         }
         Ok(())
+    }
+
+    /// The rounds of [`Self::compare`] for one number of clients. Returns each build's row without reporting it.
+    pub async fn measure<'a, S>(
+        &self,
+        title: &str,
+        clients: usize,
+        builds: &[(&'a str, S)],
+        run: impl AsyncFn(&S, Load) -> Result<Sample>,
+        baseline: &str,
+        run_baseline: impl AsyncFn(Load) -> Result<Sample>,
+    ) -> Result<Vec<Row<'a>>> {
+        let load = self.load(clients);
+        let warm_up = Load { duration: load.duration / 2, ..load };
+        run_baseline(warm_up).await?;
+        for (_, system) in builds {
+            run(system, warm_up).await?;
+        }
+        let mut baseline_samples = Vec::new();
+        let mut samples = vec![Vec::new(); builds.len()];
+        for turn in turns(self.report.rounds, builds.len()) {
+            match turn {
+                Turn::Baseline => baseline_samples.push(run_baseline(load).await?),
+                Turn::Build(n) => samples[n].push(run(&builds[n].1, load).await?),
+            }
+        }
+        eprintln!("{title}\n  {baseline}: {}", diagnostics(&baseline_samples));
+        let mut rows = Vec::new();
+        for ((build, _), samples) in builds.iter().zip(&samples) {
+            eprintln!("  {build}: {}", diagnostics(samples));
+            rows.push(Row { build, measured: series(samples), baseline: series(&baseline_samples) });
+        }
+        Ok(rows)
     }
 }
 

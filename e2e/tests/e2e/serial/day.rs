@@ -10,7 +10,6 @@ mod application;
 mod clients;
 mod engine;
 mod invariants;
-mod server;
 mod services;
 mod timeline;
 

@@ -18,8 +18,8 @@ use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::SIGTERM;
 
-use super::server::{self, Handler};
 use crate::serial::large_state::application::fill;
+use crate::serial::server::{self, Handler};
 
 pub(super) const PORT: u16 = 8000;
 pub(super) const SIZE_VARIABLE: &str = "DECREE_STATE_MIB";

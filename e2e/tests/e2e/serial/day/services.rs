@@ -10,7 +10,7 @@ use hyper::http::request::Parts;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-use super::server::{self, Handler};
+use crate::serial::server::{self, Handler};
 
 const MODEL_TIME: Duration = Duration::from_millis(100);
 
