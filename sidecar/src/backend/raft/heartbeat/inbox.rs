@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::routing::post;
@@ -18,19 +19,22 @@ use tokio::time::Instant;
 pub const PATH: &str = "/v1/heartbeat";
 /// Maximum number of pods tracked, well above the size of any engine.
 const MAX_PODS: usize = 4096;
+/// A pod that has been silent for this long is forgotten, or else the removed ones would fill the operator's response.
+/// That is ten of the longest heartbeat intervals. The operator keeps its own record of a silent pod that still exists.
+const EXPIRY: Duration = Duration::from_secs(600);
 
 /// The latest heartbeat of each pod. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatStore(Arc<Mutex<BTreeMap<String, (Heartbeat, Instant)>>>);
 
 impl HeartbeatStore {
-    /// Stores a heartbeat. If the store is full, evicts the pod that has been silent the longest.
+    /// Stores a heartbeat, and drops the expired ones. If the store is full, evicts the pod that has been silent the longest.
     pub fn insert(&self, heartbeat: Heartbeat) {
         let mut heartbeats = self.0.lock();
-        let oldest = heartbeats.iter().min_by_key(|(_, (_, at))| *at).map(|(pod, _)| pod.clone());
-        if let Some(oldest) = oldest
-            && heartbeats.len() >= MAX_PODS
+        heartbeats.retain(|_, (_, at)| at.elapsed() < EXPIRY);
+        if heartbeats.len() >= MAX_PODS
             && !heartbeats.contains_key(&heartbeat.pod)
+            && let Some(oldest) = heartbeats.iter().min_by_key(|(_, (_, at))| *at).map(|(pod, _)| pod.clone())
         {
             heartbeats.remove(&oldest);
         }
@@ -66,4 +70,31 @@ async fn receive(
     }
     heartbeats.insert(heartbeat);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn heartbeat(pod: &str) -> Heartbeat {
+        let fields = json!({
+            "level": 1, "pod": pod, "uid": pod, "class": "a", "sequence": 0, "version": 1, "state": "Draining",
+            "ready": false,
+        });
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_pod_is_reported_until_it_expires() {
+        let store = HeartbeatStore::default();
+        store.insert(heartbeat("removed"));
+        for expected in [vec!["removed", "running"], vec!["running"]] {
+            tokio::time::advance(EXPIRY / 2).await;
+            store.insert(heartbeat("running"));
+            let pods: Vec<_> = store.all().into_iter().map(|received| received.heartbeat.pod).collect();
+            assert_eq!(pods, expected);
+        }
+    }
 }
