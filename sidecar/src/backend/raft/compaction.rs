@@ -4,6 +4,7 @@
 //! starts at the second snapshot of each class, so that the whole log remains as a fallback for the first. A nearly
 //! full disk outweighs that fallback.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::RaftLog;
 use super::archive::read::Archive;
@@ -277,25 +279,26 @@ impl Compaction {
                 manifest.id.class == class && manifest.key() == key && lineage.includes(&manifest.id)
             };
             let Some(manifest) = inventory.snapshots.iter().find(is_wanted).cloned() else { continue };
-            if self.copy(&manifest, &Inventories::from([(id, (peer, inventory))])).await {
+            if self.copy(&manifest, &Inventories::from([(id, (peer, inventory))]), 0).await {
                 return;
             }
         }
     }
 
-    /// Copies the group's newest and retained snapshots to the local store, starting with the one that the replica
-    /// needs. Returns whether it now has them all.
+    /// Copies the group's newest and retained snapshots to the local store.
+    /// The order is that of [`copy_order`]. Returns whether it now has them all.
     async fn import(&self, settings: &Settings, inventories: &Inventories, includes_leader: bool) -> bool {
         let Ok(catalog) = self.snapshots.refresh().await else { return false };
         let offered = inventories.values().flat_map(|(_, inventory)| &inventory.snapshots);
         let mut manifests: Vec<&Manifest> =
             offered.filter(|manifest| catalog.lineage.includes(&manifest.id)).collect();
         manifests.extend(&catalog.snapshots);
-        manifests
-            .sort_by_key(|manifest| (manifest.id.class != settings.class, std::cmp::Reverse(manifest.key())));
+        manifests.sort_by_key(|manifest| (&manifest.id.class, Reverse(manifest.key())));
         manifests.dedup();
         let rejected: BTreeMap<_, _> =
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
+        let is_trusted =
+            |manifest: &Manifest| catalog.is_trusted(manifest) && !rejected.contains_key(&manifest.name());
         let mut retained = BTreeSet::new();
         for class in &settings.classes {
             let is_of_class = |manifest: &&Manifest| manifest.id.class == *class;
@@ -305,21 +308,21 @@ impl Compaction {
                 continue;
             }
             let of_class = manifests.iter().rev().copied().filter(is_of_class);
-            let trusted = of_class
-                .filter(|manifest| catalog.is_trusted(manifest) && !rejected.contains_key(&manifest.name()));
+            let trusted = of_class.filter(|manifest| is_trusted(manifest));
             let positions = self.snapshots.retained(settings, trusted.collect(), &timeline);
             retained.extend(positions.into_iter().map(|position| (class, position)));
         }
         let mut copies = BTreeMap::<&str, u32>::new();
         let mut complete = true;
-        for manifest in manifests {
+        let has_own = manifests.iter().any(|manifest| manifest.id.class == settings.class);
+        for (turn, manifest) in copy_order(manifests, &settings.class, is_trusted).into_iter().enumerate() {
             let copies = copies.entry(&manifest.id.class).or_default();
             if *copies >= settings.configured.keep
                 && !retained.contains(&(&manifest.id.class, manifest.id.position))
             {
                 continue;
             }
-            if catalog.snapshots.contains(manifest) || self.copy(manifest, inventories).await {
+            if catalog.snapshots.contains(manifest) || self.copy(manifest, inventories, turn).await {
                 let name = manifest.name();
                 match rejected.get(&name) {
                     Some(why) if !catalog.rejected.contains_key(&name) => {
@@ -328,7 +331,8 @@ impl Compaction {
                     }
                     None if catalog.is_trusted(manifest) => {
                         *copies += 1;
-                        self.snapshots.set_synced(includes_leader);
+                        let is_enough = manifest.id.class == settings.class || !has_own;
+                        self.snapshots.set_synced(includes_leader && is_enough);
                     }
                     _ => {}
                 }
@@ -340,10 +344,10 @@ impl Compaction {
         complete
     }
 
-    /// Copies a snapshot from the first peer that has an intact one.
-    async fn copy(&self, manifest: &Manifest, inventories: &Inventories) -> bool {
-        for (peer, _) in inventories.values().filter(|(_, inventory)| inventory.snapshots.contains(manifest))
-        {
+    /// Copies a snapshot from a peer that has an intact one. `turn` counts the snapshots before it in this round.
+    async fn copy(&self, manifest: &Manifest, inventories: &Inventories, turn: usize) -> bool {
+        let holders = inventories.values().filter(|(_, inventory)| inventory.snapshots.contains(manifest));
+        for (peer, _) in source_order(holders.collect(), self.log.view().id, turn) {
             let pod = &peer.target.pod;
             let position = manifest.id.position;
             match self.snapshots.import(manifest, peer).await {
@@ -374,6 +378,31 @@ impl Compaction {
             .filter(|(_, (_, inventory))| can_replace(&inventory.snapshots, &local, first, &catalog.lineage));
         (!local.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
     }
+}
+
+/// Orders snapshots by when a new member needs them: its own class's newest trusted one to become ready, those of the
+/// other classes to be promoted, and then the fallbacks. Each class's `manifests` are ordered newest first.
+fn copy_order<'a>(
+    mut manifests: Vec<&'a Manifest>,
+    class: &str,
+    is_trusted: impl Fn(&Manifest) -> bool,
+) -> Vec<&'a Manifest> {
+    let mut newest = BTreeMap::new();
+    for manifest in manifests.iter().copied().filter(|manifest| is_trusted(manifest)) {
+        newest.entry(&manifest.id.class).or_insert(manifest.key());
+    }
+    let is_fallback =
+        |manifest: &Manifest| newest.get(&manifest.id.class).is_some_and(|newest| manifest.key() < *newest);
+    manifests.sort_by_key(|manifest| (is_fallback(manifest), manifest.id.class != class));
+    manifests
+}
+
+/// Rotates the peers that hold a snapshot, so that neither all members nor all snapshots use the same one.
+fn source_order<T>(mut holders: Vec<T>, member: MemberId, turn: usize) -> Vec<T> {
+    let start = xxh3_64(&member.to_be_bytes()) as usize / 2 + turn;
+    let first = start.checked_rem(holders.len()).unwrap_or(0);
+    holders.rotate_left(first);
+    holders
 }
 
 /// Whether the `other` snapshots can rebuild every class that the `local` ones can, with a log that starts at `first`.
@@ -420,6 +449,31 @@ mod tests {
             assert_eq!(verdicts(open().abort().snapshot(30), 10), [true, true, true]);
             assert_eq!(verdicts(open().abort().snapshot(30), 15), [false, false, true]);
         }
+    }
+
+    #[test]
+    fn a_new_member_copies_one_snapshot_of_each_class_before_any_fallback() {
+        let snapshots = [("a", 35), ("a", 15), ("own", 30), ("own", 20), ("own", 10)]
+            .map(|(class, position)| manifest(class, position));
+        let order = |rejected: u64| -> Vec<u64> {
+            let is_trusted = |manifest: &Manifest| manifest.id.position.0 != rejected;
+            let ordered = copy_order(snapshots.iter().collect(), "own", is_trusted);
+            ordered.iter().map(|manifest| manifest.id.position.0).collect()
+        };
+        assert_eq!(order(0), [30, 35, 20, 10, 15]);
+        assert_eq!(order(30), [30, 20, 35, 10, 15]);
+    }
+
+    #[test]
+    fn members_and_snapshots_use_different_sources() {
+        let first = |member, turn| source_order(vec![0, 1, 2], member, turn)[0];
+        let mut sent = [0; 3];
+        for member in 0..300 {
+            sent[first(member, 0)] += 1;
+            assert_eq!(BTreeSet::from([0, 1, 2].map(|turn| first(member, turn))).len(), 3);
+        }
+        assert!(sent.iter().all(|copies| (70..130).contains(copies)), "{sent:?}");
+        assert!(source_order(Vec::<u8>::new(), 1, 1).is_empty());
     }
 
     #[test]
