@@ -13,6 +13,7 @@ use futures::StreamExt;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use tokio::time::timeout;
@@ -36,6 +37,11 @@ pub use crate::compat::controller_names::in_group_fetch::*;
 const MEMBER_QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum number of concurrent queries.
 const MAX_CONCURRENT_QUERIES: usize = 32;
+/// More pods than this are listed instead of read one by one. A round removes one member, so a scale-down would
+/// otherwise cost the square of its pods in requests.
+const MAX_POD_READS: usize = 2;
+/// A leader that has heard from a quorum this recently goes on to remove the learners of a scale-down.
+const RECENT_QUORUM_MS: u64 = 2000;
 
 /// The observed state of a group.
 #[derive(Debug)]
@@ -122,9 +128,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         Some(engine) => engine_pods(name, &object, engine, context).await?,
         None => vec![],
     };
-    let claims = claims(name, &object, &pods, context).await?;
-    let wanted =
-        if claims.is_empty() { BTreeSet::new() } else { wanted(name, &object, &pods, context).await? };
+    let (claims, wanted) = claims_and_wanted(name, &object, &pods, context).await?;
     let older_claims = older_claims(name, &object, &pods, context).await?;
     let (highest, processed) =
         engine.as_ref().map(|engine| known_positions(name, engine, context)).unwrap_or_default();
@@ -169,25 +173,50 @@ fn survey(name: &GroupName, object: &ConsensusGroup, context: &Context) -> Surve
 }
 
 /// The surviving claims of members whose pods are missing, not started or terminating. A replacement pod may
-/// reuse these disks.
-async fn claims(
+/// reuse these disks. If there are any, also returns the pods that should exist.
+async fn claims_and_wanted(
     name: &GroupName,
     object: &ConsensusGroup,
     pods: &[QueriedPod],
     context: &Context,
-) -> Result<BTreeSet<String>, Error> {
+) -> Result<(BTreeSet<String>, BTreeSet<String>), Error> {
     let runs = |pod: &Pod| has_started(pod) && !pods::is_terminating(pod);
     let runs = |pod: &str| pods.iter().any(|queried| queried.pod.name_any() == pod && runs(&queried.pod));
     let members = object.status.iter().flat_map(|status| &status.members);
-    let absent = members.filter(|member| !runs(&member.pod)).filter_map(|member| member.claim.clone());
+    let absent: Vec<_> = members.filter(|member| member.claim.is_some() && !runs(&member.pod)).collect();
+    if absent.is_empty() {
+        return Ok(Default::default());
+    }
+    let wanted = wanted(name, object, pods, context).await?;
     let mut kept = BTreeSet::new();
-    for claim in absent.collect::<BTreeSet<_>>() {
+    for member in absent {
+        let Some(claim) = &member.claim else { continue };
         // A claim that is being deleted disappears as soon as its pod does.
-        if volume(name, &claim, context).await?.is_some_and(|found| found.deletion_timestamp.is_none()) {
-            kept.insert(claim);
+        if is_scaled_away(&member.pod, &wanted, pods)
+            || volume(name, claim, context).await?.is_some_and(|found| found.deletion_timestamp.is_none())
+        {
+            kept.insert(claim.clone());
         }
     }
-    Ok(kept)
+    Ok(if kept.is_empty() { Default::default() } else { (kept, wanted) })
+}
+
+/// Whether a working leader has no voter in `pod`, and no pod of that name is expected.
+///
+/// Such a member is removed whether or not its claim exists, so the claim is not read again in each round of a scale-down.
+/// It is assumed to exist, which can only delay a recovery until the next round.
+fn is_scaled_away(pod: &str, wanted: &BTreeSet<String>, pods: &[QueriedPod]) -> bool {
+    let responses = pods.iter().filter_map(|queried| queried.answer.as_ref());
+    let Some(leader) = responses.filter(|member| member.leads.is_some()).max_by_key(|member| member.term)
+    else {
+        return false;
+    };
+    let Some((progress, membership)) = leader.leads.as_ref().zip(leader.membership.as_ref()) else {
+        return false;
+    };
+    let has_quorum = progress.quorum_seen_ms.is_some_and(|ago| ago <= RECENT_QUORUM_MS);
+    let mut voters = membership.voters.iter().flatten().filter_map(|id| membership.members.get(id));
+    has_quorum && !wanted.is_empty() && !wanted.contains(pod) && voters.all(|place| place.pod != pod)
 }
 
 /// The pods that should exist, according to a fresh read of their StatefulSets. A scale-down is written there
@@ -321,7 +350,7 @@ async fn engine_pods(
         if unresponsive.is_empty() {
             break;
         }
-        let mut found = get_pods(name, unresponsive.clone(), context).await?;
+        let mut found = get_pods(name, &engine.name, unresponsive.clone(), context).await?;
         found.retain(|pod| is_agent(pod) && !queried.iter().any(|earlier| was_queried(earlier, pod)));
         queried.retain(|earlier| found.iter().all(|pod| pod.name_any() != earlier.pod.name_any()));
         queried.extend(query_pods(found, engine, context).await);
@@ -348,13 +377,19 @@ fn was_queried(earlier: &QueriedPod, pod: &Pod) -> bool {
     earlier.pod.uid() == pod.uid() && has_started(&earlier.pod)
 }
 
-/// Reads the named pods from the API server, omitting those that do not exist.
+/// Reads the named pods of an engine from the API server, omitting those that do not exist.
 async fn get_pods(
     name: &GroupName,
+    engine: &str,
     pods: BTreeSet<String>,
     context: &Context,
 ) -> Result<Vec<Arc<Pod>>, Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
+    if pods.len() > MAX_POD_READS {
+        let of_engine = ListParams::default().labels(&format!("{}={engine}", labels::ENGINE));
+        let listed = read(name, api.list(&of_engine)).await?;
+        return Ok(listed.into_iter().filter(|pod| pods.contains(&pod.name_any())).map(Arc::new).collect());
+    }
     let api = &api;
     let requests = pods.into_iter().map(|pod| async move { read(name, api.get_opt(&pod)).await });
     let responses: Vec<_> =
@@ -401,15 +436,33 @@ mod tests {
     use super::*;
     use crate::backend::raft::plan::tests;
 
-    #[test]
-    fn members_without_a_responsive_pod_in_the_watch_are_looked_up() {
+    /// Three voters, and a learner in `opa-4`.
+    fn group_pods() -> Vec<QueriedPod> {
         let to_queried = |pod: crate::backend::raft::facts::Pod| QueriedPod {
             pod: Arc::new(pods::example(&pod.name, true)),
             agent: None,
             answer: pod.answer,
         };
-        let mut queried: Vec<QueriedPod> =
-            tests::group(&[1, 2, 3], &[4]).pods.into_iter().map(to_queried).collect();
+        tests::group(&[1, 2, 3], &[4]).pods.into_iter().map(to_queried).collect()
+    }
+
+    #[test]
+    fn only_the_claim_of_an_unwanted_learner_of_a_working_leader_is_not_read() {
+        let mut queried = group_pods();
+        let wanted = BTreeSet::from(["opa-1".to_owned(), "opa-2".to_owned()]);
+        let verdicts = ["opa-2", "opa-3", "opa-4", "opa-5"].map(|pod| is_scaled_away(pod, &wanted, &queried));
+        assert_eq!(verdicts, [false, false, true, true]);
+        assert!(!is_scaled_away("opa-4", &BTreeSet::from(["opa-4".into()]), &queried), "it restarts");
+        assert!(!is_scaled_away("opa-4", &BTreeSet::new(), &queried), "scaled to zero");
+        for progress in queried.iter_mut().filter_map(|queried| queried.answer.as_mut()?.leads.as_mut()) {
+            progress.quorum_seen_ms = Some(RECENT_QUORUM_MS + 1);
+        }
+        assert!(!is_scaled_away("opa-4", &wanted, &queried), "a recovery may need its disk");
+    }
+
+    #[test]
+    fn members_without_a_responsive_pod_in_the_watch_are_looked_up() {
+        let mut queried = group_pods();
         let member = |pod: &str| MemberStatus { pod: pod.to_owned(), ..MemberStatus::default() };
         let mut object = ConsensusGroup::new("g", ConsensusGroupSpec::default());
         let members = vec![member("opa-1"), member("opa-4")];
