@@ -53,6 +53,13 @@ fn scale(input: &mut Input, notes: &mut Vec<String>) {
     let mut has_horizontal_autoscaler = false;
     for autoscaler in input.others.iter_mut().filter(|object| is_autoscaler_of(object, &input.workload)) {
         notes.push(format!("{} now keeps at least {MIN_REPLICAS} pods.", autoscaler.label()));
+        if scales_on_cpu(autoscaler) {
+            notes.push(format!(
+                "{} scales on CPU. Every pod applies every write, so more pods lower only the load of reads, and \
+                 writes can drive it to its maximum. Scale on the rate of reads, or keep that maximum low.",
+                autoscaler.label()
+            ));
+        }
         if autoscaler.kind() == KEDA {
             remove(&mut autoscaler.value, "/spec", &["idleReplicaCount"]);
             raise(&mut autoscaler.value["spec"]["minReplicaCount"]);
@@ -71,6 +78,18 @@ fn scale(input: &mut Input, notes: &mut Vec<String>) {
         // Otherwise each `kubectl apply` would undo its decision.
         remove(&mut input.workload.value, "/spec", &["replicas"]);
     }
+}
+
+fn scales_on_cpu(autoscaler: &Object) -> bool {
+    let spec = &autoscaler.value["spec"];
+    let list = |field: &str| spec[field].as_array().map(Vec::as_slice).unwrap_or_default();
+    if autoscaler.kind() == KEDA {
+        return list("triggers").iter().any(|trigger| trigger["type"] == "cpu");
+    }
+    let is_cpu =
+        |metric: &Value| metric["resource"]["name"] == "cpu" || metric["containerResource"]["name"] == "cpu";
+    // Without metrics, as always in `autoscaling/v1`, Kubernetes uses the CPU.
+    list("metrics").is_empty() || list("metrics").iter().any(is_cpu)
 }
 
 /// A budget that suited independent pods, such as `minAvailable: 1`, lets a drain evict a quorum.

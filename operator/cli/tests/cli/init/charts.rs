@@ -106,6 +106,34 @@ fn autoscalers_and_budgets_keep_a_quorum() {
 }
 
 #[test]
+fn only_an_autoscaler_on_cpu_gets_a_warning() {
+    let horizontal = ("autoscaling/v2", "HorizontalPodAutoscaler");
+    let keda = ("keda.sh/v1alpha1", "ScaledObject");
+    let metric = |kind: &str, field: &str, fields: &str| {
+        format!(
+            "maxReplicas: 9, metrics: [{{type: {kind}, {field}: {{{fields}, target: {{type: Utilization}}}}}}]"
+        )
+    };
+    for ((version, kind), metrics, is_on_cpu) in [
+        (horizontal, "maxReplicas: 9", true),
+        (horizontal, &metric("Resource", "resource", "name: cpu"), true),
+        (horizontal, &metric("ContainerResource", "containerResource", "name: cpu, container: opa"), true),
+        (horizontal, &metric("Resource", "resource", "name: memory"), false),
+        (keda, "triggers: [{type: cpu}]", true),
+        (keda, "triggers: [{type: prometheus}]", false),
+    ] {
+        let spec = format!("{{scaleTargetRef: {{kind: Deployment, name: opa}}, {metrics}}}");
+        let autoscaler =
+            format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: opa}}, spec: {spec}}}");
+        let directory = directory_with(&format!("{DEPLOYMENT}---\n{autoscaler}\n"));
+        let script =
+            format!("{INIT} --state-check /v1/data >out 2>&1 && grep -c '{kind} opa scales on CPU' out");
+        let (code, count) = if is_on_cpu { (0, "1") } else { (1, "0") };
+        assert_script(directory.path(), &script, code, count);
+    }
+}
+
+#[test]
 fn a_rollout_hands_over_its_replicas_and_what_cannot_be_converted_is_named() {
     let others = [
         ("argoproj.io/v1alpha1", "Rollout", "{replicas: 4, workloadRef: {kind: Deployment, name: opa}}"),
