@@ -116,7 +116,8 @@ fn durability(spec: &DecisionEngineSpec) -> Vec<Finding> {
     if snapshots.s3.is_none() {
         findings.push(Finding::warning(
             "SnapshotsInCluster",
-            "The snapshots are only on the pods' volumes, and are lost with them.",
+            "The snapshots are only on the pods' volumes, and are lost with them. A backup of those volumes, such as \
+             Velero's, does not replace a bucket or an export.",
             "Set spec.snapshots.s3, or schedule exports as in docs/how-to/backup.md.",
         ));
     }
