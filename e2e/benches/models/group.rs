@@ -31,24 +31,48 @@ pub(crate) async fn start(
     serve: impl AsyncFn(Upstream) -> Result<SocketAddr>,
     configure: fn(&mut Value),
 ) -> Result<Group> {
-    let upstreams = <[Upstream; MEMBERS]>::default();
-    let mut ports = Vec::new();
-    for upstream in &upstreams {
-        ports.push(serve(Arc::clone(upstream)).await?.port());
-    }
-    let next = Cell::new(0);
-    let group = Group::start_with(sidecar, MEMBERS, |mut config| {
-        config["classes"][0]["port"] = json!(ports[next.replace(next.get() + 1)]);
-        config["upstreams"] = json!([model.upstream()]);
-        configure(&mut config);
-        config
-    });
-    let group = group.await?;
-    for (number, upstream) in upstreams.iter().enumerate() {
-        let api = group.api(number).context("find the sidecar")?;
-        upstream.get_or_init(|| api);
-    }
+    let applications = Applications::start(MEMBERS, serve).await?;
+    let group = Group::start_with(sidecar, MEMBERS, applications.edit(model, configure)).await?;
+    applications.connect(&group)?;
     Ok(group)
+}
+
+/// The port and the upstream of each member's application.
+pub(crate) struct Applications(Vec<(u16, Upstream)>);
+
+impl Applications {
+    pub(crate) async fn start(
+        count: usize,
+        serve: impl AsyncFn(Upstream) -> Result<SocketAddr>,
+    ) -> Result<Self> {
+        let mut applications = Vec::new();
+        for _ in 0..count {
+            let upstream = Upstream::default();
+            applications.push((serve(Arc::clone(&upstream)).await?.port(), upstream));
+        }
+        Ok(Self(applications))
+    }
+
+    /// Edits the configuration of one member after another.
+    pub(crate) fn edit(&self, model: &Model, configure: fn(&mut Value)) -> impl Fn(Value) -> Value {
+        let next = Cell::new(0);
+        move |mut config| {
+            let (port, _) = &self.0[next.replace(next.get() + 1)];
+            config["classes"][0]["port"] = json!(port);
+            config["upstreams"] = json!([model.upstream()]);
+            configure(&mut config);
+            config
+        }
+    }
+
+    /// Makes each application call the model through its sidecar.
+    pub(crate) fn connect(&self, group: &Group) -> Result<()> {
+        for (number, (_, upstream)) in self.0.iter().enumerate() {
+            let api = group.api(number).context("find the sidecar")?;
+            upstream.get_or_init(|| api);
+        }
+        Ok(())
+    }
 }
 
 /// Calls the model for the command at `position`, which is `None` without Decree.

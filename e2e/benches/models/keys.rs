@@ -29,9 +29,9 @@ const SLOW_TIME: Duration = Duration::from_secs(30);
 const QUICK_PAUSE: Duration = Duration::from_millis(10);
 
 // The bodies of the commands.
-const CHAT: &[u8] = b"chat";
+pub(crate) const CHAT: &[u8] = b"chat";
 const SLOW: &[u8] = b"slow";
-const QUICK: &[u8] = b"quick";
+pub(crate) const QUICK: &[u8] = b"quick";
 
 pub(crate) async fn run(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start(MODEL_TIME).await?;
@@ -85,19 +85,19 @@ async fn repeat(
     Ok(latencies)
 }
 
-fn command(key: &str) -> Builder {
+pub(crate) fn command(key: &str) -> Builder {
     let request = Request::post("/v1/commands").header("host", "bench");
     request.header("content-type", "text/plain").header("ce-partitionkey", key)
 }
 
-fn configure(config: &mut Value) {
+pub(crate) fn configure(config: &mut Value) {
     let settings = &mut config["group"]["fixed"]["settings"];
     settings["level"] = json!(CONCURRENCY_LEVEL);
     settings["classes"]["bench"]["extensions"] =
         json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
 }
 
-async fn serve(upstream: Upstream) -> Result<SocketAddr> {
+pub(crate) async fn serve(upstream: Upstream) -> Result<SocketAddr> {
     server::start(move |request| apply(upstream.get().copied(), request)).await
 }
 

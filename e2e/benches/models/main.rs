@@ -1,8 +1,9 @@
-//! Model benchmark: conversations with keys, and recorded or streamed calls, in a Raft group of three sidecars on loopback.
+//! Model benchmark: conversations with keys, and recorded or streamed calls, in a Raft group of sidecars on loopback.
 //!
 //! `cargo bench -p decree-e2e --bench models` builds a release sidecar, and compares it with the application alone.
 //! Pass `-- --sidecar PATH` for another binary.
 
+mod fleet;
 mod group;
 mod keys;
 mod model;
@@ -39,6 +40,9 @@ struct Arguments {
     /// Run only this part
     #[arg(long)]
     only: Option<Part>,
+    /// The sizes of the groups in the part `fleet`
+    #[arg(long, value_delimiter = ',', default_value = "3,10,30", value_parser = clap::value_parser!(u16).range(3..))]
+    pods: Vec<u16>,
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
@@ -59,6 +63,8 @@ enum Part {
     Thousand,
     /// The same with snapshots and turns of uneven length, and the longest stall
     Uneven,
+    /// The cost of a write and of a recorded call in groups of different sizes
+    Fleet,
 }
 
 fn main() -> Result<()> {
@@ -77,6 +83,9 @@ fn main() -> Result<()> {
         is_spread: true,
     };
     let is_selected = |part| arguments.only.is_none_or(|only| only == part);
+    if is_selected(Part::Fleet) {
+        runtime.block_on(fleet::run(&arguments.pods, rates.duration, &sidecar))?;
+    }
     if is_selected(Part::Keys) {
         runtime.block_on(keys::run(rates.clone(), &sidecar))?;
     }

@@ -1,7 +1,9 @@
 //! Certificates for agents that run without an operator.
 
+use std::fmt::Display;
+use std::net::Ipv4Addr;
+
 use anyhow::Result;
-use decree_wire::identity::Peer;
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType,
@@ -22,11 +24,14 @@ impl CertificateAuthority {
         Ok(Self { issuer: Issuer::new(params, key), certificate })
     }
 
-    /// Issues a peer certificate and returns it with its key, both in PEM format.
-    pub(crate) fn sign(&self, peer: &Peer) -> Result<(String, String)> {
+    /// Issues a certificate for an agent or the operator on loopback, and returns it with its key, both in PEM format.
+    pub(crate) fn sign(&self, identity: &impl Display) -> Result<(String, String)> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
-        params.subject_alt_names = vec![SanType::URI(peer.to_string().try_into()?)];
+        params.subject_alt_names = vec![
+            SanType::URI(identity.to_string().try_into()?),
+            SanType::IpAddress(Ipv4Addr::LOCALHOST.into()),
+        ];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         Ok((params.signed_by(&key, &self.issuer)?.pem(), key.serialize_pem()))

@@ -11,6 +11,7 @@ pub mod counter;
 pub mod dev_arguments;
 pub mod http;
 pub mod numbers;
+pub mod operator;
 pub mod ports;
 pub mod rates;
 mod ratio;

@@ -1,5 +1,6 @@
 //! A Raft group of sidecars on loopback, each with an application that responds immediately.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command};
@@ -13,6 +14,7 @@ use crate::ca::CertificateAuthority;
 use crate::clients::{Load, Sample};
 use crate::config::{config, install, peer, pod};
 use crate::http::{HttpConnection, with_json};
+use crate::operator::Operator;
 use crate::ports::free_address;
 use crate::receiver::{self, Busy};
 use crate::relay;
@@ -61,8 +63,40 @@ impl Group {
         round_trip: Duration,
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
-        let directory = tempfile::tempdir()?;
+        let mut group = Self::spawn(sidecar, count, round_trip, &CertificateAuthority::new()?, edit).await?;
+        group.leader_first().await?;
+        Ok(group)
+    }
+
+    /// Like [`Self::start_with`], but only three members vote, as under the operator. Member 0 is the first leader.
+    pub async fn start_with_learners(
+        sidecar: &Path,
+        count: usize,
+        edit: impl Fn(Value) -> Value,
+    ) -> Result<(Self, Operator)> {
         let authority = CertificateAuthority::new()?;
+        let settings = Cell::new(Value::Null);
+        let without_members = |config| {
+            let mut config = edit(config);
+            settings.set(config["group"]["fixed"].take()["settings"].take());
+            config
+        };
+        let group = Self::spawn(sidecar, count, Duration::ZERO, &authority, without_members).await?;
+        let peers = group.endpoints.iter().map(|endpoints| endpoints.peers).collect();
+        let operator = Operator::new(&authority, peers)?;
+        operator.form_group(&settings.take()).await?;
+        group.all_ready(Instant::now()).await?;
+        Ok((group, operator))
+    }
+
+    async fn spawn(
+        sidecar: &Path,
+        count: usize,
+        round_trip: Duration,
+        authority: &CertificateAuthority,
+        edit: impl Fn(Value) -> Value,
+    ) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
         let endpoint = |number| {
             Ok(Endpoints {
                 number,
@@ -85,11 +119,12 @@ impl Group {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = directory.path().join(n.to_string());
             let config = edit(config(&members, application));
-            install(&at, &config, &authority, &peer(n))?;
+            install(&at, &config, authority, &peer(n))?;
             let mut command = Command::new(sidecar);
             command
                 .env_clear()
                 .env("DECREE_POD", pod(n))
+                .env("DECREE_POD_UID", peer(n).uid)
                 .env("DECREE_CLASS", "bench")
                 .env("DECREE_RESTART", "Container")
                 .env("DECREE_LOG", "error");
@@ -103,9 +138,7 @@ impl Group {
             command.stdout(std::io::stderr());
             children.push(command.spawn().with_context(|| format!("start {}", sidecar.display()))?);
         }
-        let mut group = Self { children, _directory: directory, endpoints, busy };
-        group.leader_first().await?;
-        Ok(group)
+        Ok(Self { children, _directory: directory, endpoints, busy })
     }
 
     /// Waits until all members are voters, then moves the leader to the front.
