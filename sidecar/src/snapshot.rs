@@ -25,6 +25,7 @@ use crate::protocol::rounds::Rounds;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 
+mod archived;
 pub(crate) mod blocks;
 mod build;
 pub(crate) mod candidate;
@@ -288,19 +289,46 @@ impl Snapshots {
     }
 
     async fn load(&self, store: &dyn Store, lineage: Lineage) -> Result<Catalog, Error> {
-        let mut catalog = Catalog::load(store, lineage).await?;
+        Ok(self.with_skips(Catalog::load(store, lineage).await?))
+    }
+
+    /// Loads the current store. In a bucket, it reads only the manifests that are new or `doubted`.
+    async fn load_changes(&self, lineage: Lineage, doubted: &[String]) -> Result<Catalog, Error> {
+        let store = self.store()?;
+        let files = store.list().await?;
+        let previous = self.catalog().filter(|_| store.is_remote());
+        let cached = previous.as_ref().map(|previous| previous.cached(&files, doubted)).unwrap_or_default();
+        Ok(self.with_skips(Catalog::from_listing(&*store, lineage, files, cached).await?))
+    }
+
+    fn with_skips(&self, mut catalog: Catalog) -> Catalog {
         let (skipped, unaffected) = &*self.0.skipped.lock();
         catalog.skips.skipped.clone_from(skipped);
         catalog.unaffected.clone_from(unaffected);
-        Ok(catalog)
+        catalog
     }
 
     /// Lists the store again.
     pub(crate) async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
+        self.reread(&[]).await
+    }
+
+    /// Lists the store, and reads the manifests of this class's newest `keep` snapshots again.
+    async fn reread_recent(&self) -> Result<Arc<Catalog>, Error> {
+        let mut names = Vec::new();
+        if let Some((active, catalog)) = self.active().zip(self.catalog()) {
+            let Settings { class, configured, .. } = &active.settings;
+            names.extend(catalog.recent(class, configured.keep).map(Manifest::name));
+        }
+        self.reread(&names).await
+    }
+
+    /// Lists the store, and reads the named manifests even if they are known.
+    async fn reread(&self, doubted: &[String]) -> Result<Arc<Catalog>, Error> {
         let _guard = self.0.listing.lock().await;
         let active = self.active();
         let lineage = self.lineage().await?;
-        let loaded = async { self.load(&*self.store()?, lineage).await.map(Arc::new) }.await;
+        let loaded = Box::pin(self.load_changes(lineage, doubted)).await.map(Arc::new);
         if active.as_ref().map(Arc::as_ptr) != self.active().as_ref().map(Arc::as_ptr) {
             return Err(Error::failed("the snapshot settings changed"));
         }

@@ -399,6 +399,8 @@ pub mod reason {
     pub const SNAPSHOT_FAILED: &str = "SnapshotFailed";
     /// A stored snapshot is damaged and is not used.
     pub const SNAPSHOT_DAMAGED: &str = "SnapshotDamaged";
+    /// The bucket has moved a snapshot's file to an archive storage class.
+    pub const SNAPSHOT_ARCHIVED: &str = "SnapshotArchived";
     /// A snapshot failed its check when it was restored.
     pub const SNAPSHOT_REJECTED: &str = "SnapshotRejected";
     /// New agents still depend on the snapshots in a previous bucket.

@@ -490,6 +490,7 @@ pub(super) fn restore_failed(position: Position, why: &str) -> Trouble {
 pub(super) fn restore_blocked(error: &snapshot::error::Error) -> Trouble {
     let reason = match error {
         snapshot::error::Error::Unavailable(_) => reason::SNAPSHOT_STORE_UNAVAILABLE,
+        snapshot::error::Error::Archived(_) => reason::SNAPSHOT_ARCHIVED,
         _ => reason::SNAPSHOT_FAILED,
     };
     let message =

@@ -63,7 +63,7 @@ impl Base {
         if reused.is_empty() { &self.latest } else { &self.manifest }
     }
 
-    /// A rejected snapshot is a base only if nothing else has the commands before it.
+    /// A rejected or archived snapshot is a base only if nothing else has the commands before it.
     pub(super) fn of(capture: &Capture, catalog: &Catalog, keep: u32, has_whole_log: bool) -> Option<Self> {
         // A resync's deduplication window describes the outcomes of one agent, so it is shared in neither direction.
         if capture.revisions.as_ref().is_some_and(|stored| stored.revisions.tentative_resync().is_some())
@@ -84,7 +84,7 @@ impl Base {
         let newest = catalog.of(&capture.id.class).next_back()?;
         let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));
         let position = capture.id.position;
-        let accepted = usable.clone().filter(|manifest| !catalog.is_rejected(manifest));
+        let accepted = usable.clone().filter(|manifest| catalog.is_reusable(manifest));
         match Self::choose(accepted, position, newest, keep) {
             None if needs_base => Self::choose(usable, position, newest, keep),
             base => base,

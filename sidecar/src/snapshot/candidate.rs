@@ -43,8 +43,11 @@ impl Snapshots {
         self.on_main_runtime(async move {
             let Some(active) = snapshots.active() else { return Ok(Vec::new()) };
             let class = &active.settings.class;
-            let current =
-                async { Ok(candidates(&*snapshots.refresh().await?, class, &snapshots.store()?)) }.await;
+            // An agent that repeats a step of a handover replaces the newest manifest.
+            let newest =
+                snapshots.catalog().and_then(|catalog| catalog.of(class).next_back().map(Manifest::name));
+            let listed = snapshots.reread(newest.as_slice()).await;
+            let current = listed.and_then(|catalog| Ok(candidates(&catalog, class, &snapshots.store()?)));
             let mut found = current.clone().unwrap_or_default();
             let mut failure: Option<Error> = current.err();
             for bucket in &active.previous {

@@ -5,19 +5,27 @@
 //!
 //! A manifest names the first event that its subscriptions have not sent. No trim passes that event, and an export
 //! includes it.
+//!
+//! A listing of a bucket reuses the manifests of the previous catalog, because each read takes a round trip. Whether a
+//! snapshot is complete, and its markers, always come from the new listing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use decree_wire::document::skips::{Skips, UnaffectedClasses};
 use decree_wire::position::Position;
+use futures::future::join_all;
 
 use super::checked_json;
 use super::error::Error;
 use super::manifest::{
-    ARCHIVE_FOLDER, DAMAGED_SUFFIX, Lineage, MANIFEST_SUFFIX, Manifest, REJECTED_SUFFIX, class_folder,
+    ARCHIVE_FOLDER, ARCHIVED_SUFFIX, DAMAGED_SUFFIX, Lineage, MANIFEST_SUFFIX, Manifest, REJECTED_SUFFIX,
+    class_folder,
 };
 use super::store::{Listing, Store};
 use super::timeline::Timeline;
+
+/// The number of small requests that run at once in a bucket.
+pub(super) const CONCURRENT_REQUESTS: usize = 16;
 
 /// The content of a store at one time.
 #[derive(Clone, Debug)]
@@ -33,6 +41,10 @@ pub(crate) struct Catalog {
     pub(super) files: Listing,
     /// Why a manifest cannot be read by this build, if there is such a manifest.
     pub(super) unsupported: Option<String>,
+    /// The files that are marked as being in an archive storage class.
+    archived: BTreeSet<String>,
+    /// The manifests that are themselves in an archive storage class. Their files are unknown.
+    archived_manifests: Vec<String>,
     /// Another agent has pruned a listed manifest before it was read. That agent's snapshot is not listed, and may
     /// reference files that seem unused.
     is_outdated: bool,
@@ -43,6 +55,8 @@ impl Catalog {
         let snapshots = Vec::new();
         let rejected = BTreeMap::new();
         let skips = Skips::default();
+        let archived = files.keys().filter_map(|name| name.strip_suffix(ARCHIVED_SUFFIX));
+        let archived = archived.map(str::to_owned).collect();
         Self {
             lineage,
             snapshots,
@@ -51,33 +65,43 @@ impl Catalog {
             unaffected: UnaffectedClasses::default(),
             files,
             unsupported: None,
+            archived,
+            archived_manifests: Vec::new(),
             is_outdated: false,
         }
     }
 
     pub(crate) async fn load(store: &dyn Store, lineage: Lineage) -> Result<Self, Error> {
-        Self::from_listing(store, lineage, store.list().await?).await
+        Self::from_listing(store, lineage, store.list().await?, BTreeMap::new()).await
+    }
+
+    /// The manifests that the listing `files` need not read again, by name. Those that are `doubted` are left out.
+    pub(super) fn cached(&self, files: &Listing, doubted: &[String]) -> BTreeMap<String, &Manifest> {
+        let named = self.snapshots.iter().map(|manifest| (manifest.name(), manifest));
+        let is_unchanged = |name: &String| files.get(name) == self.files.get(name) && !doubted.contains(name);
+        named.filter(|(name, _)| is_unchanged(name)).collect()
     }
 
     pub(super) async fn from_listing(
         store: &dyn Store,
         lineage: Lineage,
         files: Listing,
+        mut cached: BTreeMap<String, &Manifest>,
     ) -> Result<Self, Error> {
         let mut catalog = Self::new(lineage, files);
+        // A manifest that has lost a file may have been replaced.
+        cached.retain(|_, manifest| catalog.is_complete(manifest));
         let is_manifest = |name: &&String| name.ends_with(MANIFEST_SUFFIX) && !catalog.is_damaged(name);
         let names = catalog.files.keys().filter(is_manifest);
         let names: Vec<String> =
             names.filter(|name| catalog.lineage.position_of(name).is_some()).cloned().collect();
-        for name in names {
-            let content = match store.read(&name).await {
-                Err(Error::Missing(_)) => {
-                    catalog.is_outdated = true;
-                    continue;
-                }
-                content => content?,
-            };
-            match checked_json::decode::<Manifest>(&name, &content) {
+        let unread: Vec<&String> = names.iter().filter(|name| !cached.contains_key(*name)).collect();
+        let mut manifests = read_manifests(store, &unread).await?;
+        for name in &names {
+            manifests.extend(cached.get(name).map(|manifest| (name.clone(), Ok(Manifest::clone(manifest)))));
+        }
+        for (name, manifest) in manifests {
+            match manifest {
                 Ok(manifest) if manifest.name() == name && catalog.is_complete(&manifest) => {
                     if manifest.events.are_lost(&catalog.lineage) {
                         let why =
@@ -94,6 +118,8 @@ impl Catalog {
                     }
                 }
                 Ok(_) => {}
+                Err(Error::Missing(_)) => catalog.is_outdated = true,
+                Err(Error::Archived(_)) => catalog.archived_manifests.push(name),
                 Err(Error::Damaged(_)) => {
                     store.mark_damaged(&name).await;
                     catalog.files.insert(format!("{name}{DAMAGED_SUFFIX}"), 0);
@@ -118,6 +144,34 @@ impl Catalog {
         self.files.contains_key(&format!("{name}{DAMAGED_SUFFIX}"))
     }
 
+    pub(super) fn is_marked_archived(&self, name: &str) -> bool {
+        self.archived.contains(name)
+    }
+
+    /// A file of the snapshot that is in an archive storage class.
+    pub(super) fn archived_part<'a>(&self, manifest: &'a Manifest) -> Option<&'a String> {
+        if self.archived.is_empty() {
+            return None;
+        }
+        manifest.parts().map(|part| &part.name).find(|name| self.archived.contains(*name))
+    }
+
+    /// A file of the class that is in an archive storage class.
+    pub(super) fn archived_file<'a>(&'a self, class: &'a str) -> Option<&'a String> {
+        let part = self.of(class).find_map(|manifest| self.archived_part(manifest));
+        part.or_else(|| self.archived_manifests_of(class).next())
+    }
+
+    fn archived_manifests_of(&self, class: &str) -> impl Iterator<Item = &String> {
+        let folder = format!("{}/", class_folder(class));
+        self.archived_manifests.iter().filter(move |name| name.starts_with(&folder))
+    }
+
+    /// Whether a new snapshot may reference this one's files.
+    pub(super) fn is_reusable(&self, manifest: &Manifest) -> bool {
+        !self.is_rejected(manifest) && self.archived_part(manifest).is_none()
+    }
+
     /// A class's snapshots, oldest first.
     pub(crate) fn of<'a>(&'a self, class: &'a str) -> impl DoubleEndedIterator<Item = &'a Manifest> + Clone {
         self.snapshots.iter().filter(move |manifest| manifest.id.class == class)
@@ -136,6 +190,11 @@ impl Catalog {
     /// A revision's own origin never does, because only the log shows whether its handover completed. It is kept for as
     /// long as the snapshot that it was made from.
     pub(crate) fn is_trusted(&self, manifest: &Manifest) -> bool {
+        self.is_retainable(manifest) && self.archived_part(manifest).is_none()
+    }
+
+    /// Whether a snapshot is trusted, or will be once its archived files are restored. The retention period keeps both.
+    pub(super) fn is_retainable(&self, manifest: &Manifest) -> bool {
         manifest.id.origin_of.is_none() && self.is_sound(manifest)
     }
 
@@ -160,6 +219,12 @@ impl Catalog {
         class: &'a str,
     ) -> impl DoubleEndedIterator<Item = &'a Manifest> + Clone {
         self.of(class).filter(|manifest| self.is_trusted(manifest))
+    }
+
+    /// A class's snapshots from the oldest of its newest `keep` trusted ones on, or all if it has fewer.
+    pub(super) fn recent<'a>(&'a self, class: &'a str, keep: u32) -> impl Iterator<Item = &'a Manifest> {
+        let first = self.oldest_base(class, keep);
+        self.of(class).filter(move |manifest| Some(manifest.id.position) >= first)
     }
 
     /// The position of the oldest snapshot that a new one of commands may build on. Any before the newest `keep`
@@ -191,7 +256,7 @@ impl Catalog {
     ///
     /// Files newer than the newest snapshot may belong to an upload in progress. A damaged file stays as evidence
     /// until it is older than the newest `keep`, and one of those is trusted. Files of other logs are included only with
-    /// `foreign`.
+    /// `foreign`. An archived manifest may reference any file up to its position, so all of those stay.
     pub(super) fn garbage(
         &self,
         class: &str,
@@ -216,13 +281,17 @@ impl Catalog {
         }
         let Some((&newest, &oldest)) = kept.first().zip(kept.last()) else { return Vec::new() };
         kept.extend(self.of(class).filter(|manifest| retained.contains(&manifest.id.position)));
-        let parts = kept.iter().flat_map(|manifest| manifest.parts()).map(|part| part.name.clone());
+        let parts = kept.iter().flat_map(|manifest| manifest.parts());
+        let parts = parts.flat_map(|part| [part.name.clone(), format!("{}{ARCHIVED_SUFFIX}", part.name)]);
         let manifests = kept.iter().map(|manifest| manifest.name());
         let needed: BTreeSet<String> =
             parts.chain(manifests.flat_map(|name| [format!("{name}{REJECTED_SUFFIX}"), name])).collect();
         let has_trusted = self.trusted_of(class).next().is_some();
+        let unknown_until =
+            self.archived_manifests_of(class).filter_map(|name| self.lineage.position_of(name)).max();
         let is_garbage = |name: &&String| match self.lineage.position_of(name) {
             None => foreign,
+            Some(position) if Some(position) <= unknown_until => false,
             Some(position) if self.is_damaged(name) || name.ends_with(DAMAGED_SUFFIX) => {
                 has_trusted && position < oldest.id.position
             }
@@ -231,9 +300,29 @@ impl Catalog {
         let folder = format!("{}/", class_folder(class));
         let files = self.files.keys().filter(|name| name.starts_with(&folder));
         let mut garbage: Vec<String> = files.filter(is_garbage).cloned().collect();
-        garbage.sort_by_key(|name| (!name.ends_with(MANIFEST_SUFFIX), name.ends_with(DAMAGED_SUFFIX)));
+        let is_marker = |name: &String| name.ends_with(DAMAGED_SUFFIX) || name.ends_with(ARCHIVED_SUFFIX);
+        garbage.sort_by_key(|name| (!name.ends_with(MANIFEST_SUFFIX), is_marker(name)));
         garbage
     }
+}
+
+/// Reads manifests, by name. Fails only if the store does, and not because of one manifest.
+pub(super) async fn read_manifests(
+    store: &dyn Store,
+    names: &[&String],
+) -> Result<BTreeMap<String, Result<Manifest, Error>>, Error> {
+    let mut manifests = BTreeMap::new();
+    for names in names.chunks(if store.is_remote() { CONCURRENT_REQUESTS } else { 1 }) {
+        let reads: Vec<_> = names.iter().map(|name| store.read(name)).collect();
+        for (&name, content) in names.iter().zip(join_all(reads).await) {
+            let manifest = match content {
+                Err(error @ (Error::Missing(_) | Error::Archived(_))) => Err(error),
+                content => checked_json::decode(name, &content?),
+            };
+            manifests.insert(name.clone(), manifest);
+        }
+    }
+    Ok(manifests)
 }
 
 /// The position before which no class needs the log, or `None` if one needs all of it.

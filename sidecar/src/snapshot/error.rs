@@ -12,6 +12,9 @@ pub(crate) enum Error {
     /// The file does not match its checksum.
     #[error("{0} does not match its checksum")]
     Damaged(String),
+    /// The bucket has moved the file to a storage class that must be restored before it can be read.
+    #[error("{0} is in an archive storage class, such as Glacier, and must be restored in the bucket first")]
+    Archived(String),
     /// Any other failure, such as a full disk.
     #[error("{0}")]
     Failed(String),

@@ -25,7 +25,7 @@ const MAX_SCRUB_INTERVAL: Duration = Duration::from_secs(3600);
 impl Snapshots {
     /// Runs until dropped.
     pub(super) async fn maintain(&self) {
-        tokio::join!(self.watch_space(), self.scrub());
+        tokio::join!(self.watch_space(), self.scrub(), Box::pin(self.watch_archived()));
     }
 
     async fn watch_space(&self) {
@@ -90,6 +90,7 @@ impl Snapshots {
                 }
                 self.refresh().await.map(drop)
             }
+            Err(Error::Archived(_)) => self.refresh().await.map(drop),
             Err(Error::Missing(_)) => Ok(()),
             verified => verified,
         }

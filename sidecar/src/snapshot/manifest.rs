@@ -6,6 +6,7 @@
 //!   CLASS/POSITION-LOG.manifest.rejected         marks a snapshot that failed its check in a restore
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst           a part, which later snapshots may reference too
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst.damaged   marks a file that failed verification
+//!   CLASS/POSITION-LOG.KIND-RANDOM.zst.archived  marks a file in an archive storage class
 //!   _log/POSITION-LOG.entries-RANDOM.zst         a Raft group's entries up to that position
 //! ```
 
@@ -27,6 +28,7 @@ use crate::util::ambient::random_id;
 
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
+pub(super) const ARCHIVED_SUFFIX: &str = ".archived";
 pub(super) const REJECTED_SUFFIX: &str = ".rejected";
 pub(crate) const ARCHIVE_FOLDER: &str = "_log";
 /// The agent in the manifest of a class's start, which no pod has taken.

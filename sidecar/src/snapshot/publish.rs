@@ -49,7 +49,11 @@ impl Snapshots {
         capture.export.confirm_writes().await?;
         capture.export.store_class_starts().await?;
         let store = self.store()?;
-        let before = self.refresh().await?;
+        // A new snapshot lets every agent trim behind the earlier ones, so their faults must be marked before it appears.
+        let before = match capture.id.origin_of {
+            None => Box::pin(self.check_recent(&class, configured.keep)).await?,
+            Some(_) => self.refresh().await?,
+        };
         // The rules may be why a snapshot failed its check, and this one is going to replace the log.
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
         let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
@@ -74,7 +78,9 @@ impl Snapshots {
         };
         let mut manifest = match Box::pin(built).await {
             Ok(manifest) => manifest,
-            Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
+            Err(error @ (Error::Damaged(_) | Error::Archived(_) | Error::Unavailable(_))) => {
+                return Err(error);
+            }
             Err(error) => {
                 let is_lost =
                     self.is_overtaken(&capture.id, &before).await || self.is_trimmed_since(log_start).await;
@@ -82,6 +88,9 @@ impl Snapshots {
             }
         };
         share_unchanged_state(&mut manifest, &before);
+        if let Some(name) = before.archived_part(&manifest) {
+            return Err(Error::Archived(name.clone()));
+        }
         let upload = self.protect(&manifest);
         for part in manifest.parts().filter(|part| !before.has(&part.name)) {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
@@ -89,7 +98,7 @@ impl Snapshots {
         // This deletes the staged files that were not needed, which may be large.
         spawn_blocking(move || drop(capture)).await.map_err(Error::failed)?;
         store.write(&manifest.name(), manifest.encode()?).await?;
-        let after = self.refresh().await?;
+        let after = self.reread(&[manifest.name()]).await?;
         drop(upload);
         if !after.snapshots.contains(&manifest) && has_overtaken(&manifest.id, &before, &after) {
             return Ok(Published::Lost);
@@ -103,6 +112,14 @@ impl Snapshots {
             self.prune(&after, &class).await?;
         }
         Ok(Published::Stored)
+    }
+
+    async fn check_recent(&self, class: &str, keep: u32) -> Result<Arc<Catalog>, Error> {
+        let catalog = self.reread_recent().await?;
+        if self.has_newly_archived_files(&catalog, class, keep).await? {
+            return self.survey_archived(&catalog, class).await;
+        }
+        Ok(catalog)
     }
 
     async fn is_overtaken(&self, id: &SnapshotId, before: &Catalog) -> bool {

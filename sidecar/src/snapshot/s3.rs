@@ -139,6 +139,7 @@ impl S3Store {
     ) -> Result<T, Error> {
         let why = match timeout(limit, Box::pin(request)).await {
             Ok(Ok(value)) => return Ok(value),
+            Ok(Err(error)) if is_archived(&error) => return Err(Error::Archived(name.to_owned())),
             Ok(Err(error)) => match (&error, cause(&error)) {
                 (object_store::Error::NotFound { .. }, why) if why != "NoSuchBucket" => {
                     return Err(Error::Missing(name.to_owned()));
@@ -174,6 +175,12 @@ pub(crate) fn cause(error: &object_store::Error) -> String {
     }
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     causes.last().map(ToString::to_string).unwrap_or_default().chars().take(300).collect()
+}
+
+/// Whether S3 or Azure refused a read because of the object's storage class.
+fn is_archived(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    ["<Code>InvalidObjectState</Code>", "<Code>BlobArchived</Code>"].iter().any(|code| text.contains(code))
 }
 
 async fn read_chunk(file: &mut File) -> Result<Vec<u8>, Error> {
@@ -241,6 +248,11 @@ impl Store for S3Store {
             }
         }
         Ok(tokio::fs::remove_file(from).await?)
+    }
+
+    async fn probe(&self, name: &str) -> Result<(), Error> {
+        // A HEAD request succeeds in any storage class. Dropping the response ends the transfer.
+        self.call(name, REQUEST_TIMEOUT, self.bucket.get(&self.key(name))).await.map(drop)
     }
 
     async fn delete(&self, name: &str) -> Result<(), Error> {

@@ -76,9 +76,16 @@ impl Snapshots {
     }
 
     async fn keep_catalog(&self) {
+        let mut reread_at = Instant::now();
         loop {
             self.enabled().await;
-            let listed = self.refresh().await.is_ok();
+            // No new snapshot checks the stored manifests of an idle class.
+            let listed = if reread_at.elapsed() >= REFRESH_INTERVAL {
+                reread_at = Instant::now();
+                self.reread_recent().await.is_ok()
+            } else {
+                self.refresh().await.is_ok()
+            };
             if listed && let Err(error) = self.mark_rejections().await {
                 tracing::warn!(%error, "cannot mark a rejected snapshot");
             }

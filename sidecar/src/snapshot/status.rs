@@ -60,6 +60,13 @@ impl Snapshots {
         if settings.stores_log {
             trim_before = trim_before.and(trusted.first().map(|oldest| oldest.id.position));
         }
+        // An archived snapshot allows no trim, but it needs its entries once it is restored.
+        let mut retainable = catalog.of(&settings.class).filter(|manifest| catalog.is_retainable(manifest));
+        if !settings.stores_log
+            && let Some(archived) = retainable.find(|manifest| catalog.archived_part(manifest).is_some())
+        {
+            trim_before = trim_before.min(Some(archived.needed_from()));
+        }
         // Retention keeps a topic's start only if it is still there. Nothing is reported until that is known.
         if let Some(retention) = settings.retention
             && !settings.stores_log
@@ -117,6 +124,16 @@ impl Snapshots {
                      replaces it. Check the storage for faults."
                 );
                 messages.insert(reason::SNAPSHOT_DAMAGED, message);
+            }
+            if let Some(active) = self.active()
+                && let Some(name) = catalog.archived_file(&active.settings.class)
+            {
+                let message = format!(
+                    "Snapshot file {name} is in an archive storage class. No pod can start from the snapshots that \
+                     include it, and new ones replace them. Exclude the engine's objects from the bucket's lifecycle \
+                     rule, and restore the archived ones if you need that history."
+                );
+                messages.insert(reason::SNAPSHOT_ARCHIVED, message);
             }
             if let Some(manifest) = catalog.snapshots.iter().rfind(|manifest| catalog.is_rejected(manifest)) {
                 let SnapshotId { class, position, .. } = &manifest.id;

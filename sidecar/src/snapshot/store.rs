@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::error::{Error, blocking};
-use super::manifest::DAMAGED_SUFFIX;
+use super::manifest::{ARCHIVED_SUFFIX, DAMAGED_SUFFIX};
 use super::part::Part;
 use super::staging::Staging;
 
@@ -44,6 +44,16 @@ pub(crate) trait Store: Files {
     /// Deletes a file. A missing file is not an error.
     async fn delete(&self, name: &str) -> Result<(), Error>;
 
+    /// Fails with [`Error::Archived`] if a download would, without transferring the file.
+    async fn probe(&self, _name: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Records that a file is in an archive storage class, so that no agent reuses it or relies on it when trimming.
+    async fn mark_archived(&self, name: &str) -> Result<(), Error> {
+        self.write(&format!("{name}{ARCHIVED_SUFFIX}"), Bytes::new()).await
+    }
+
     /// Records that a file is damaged, so that no agent uses it again or relies on it when trimming.
     async fn mark_damaged(&self, name: &str) {
         if let Err(error) = self.write(&format!("{name}{DAMAGED_SUFFIX}"), Bytes::new()).await {
@@ -73,11 +83,17 @@ pub(crate) async fn fetch(from: &(impl Files + ?Sized), part: &Part, staging: &S
     }
 }
 
-/// Like [`fetch`], and marks a damaged part in the store.
+/// Like [`fetch`], and marks a damaged or archived part in the store.
 pub(crate) async fn fetch_or_mark(store: &dyn Store, part: &Part, staging: &Staging) -> Result<(), Error> {
     let fetched = fetch(store, part, staging).await;
-    if let Err(Error::Damaged(name)) = &fetched {
-        store.mark_damaged(name).await;
+    match &fetched {
+        Err(Error::Damaged(name)) => store.mark_damaged(name).await,
+        Err(Error::Archived(name)) => {
+            if let Err(error) = store.mark_archived(name).await {
+                tracing::info!(name, %error, "cannot mark a snapshot file as archived");
+            }
+        }
+        _ => {}
     }
     fetched
 }

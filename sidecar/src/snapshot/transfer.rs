@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::Snapshots;
-use super::catalog::Catalog;
+use super::catalog::{Catalog, read_manifests};
 use super::error::{Error, blocking};
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
 use super::store::{self, Files, Store};
@@ -80,7 +80,7 @@ impl Snapshots {
         }
         store.write(&manifest.name(), manifest.encode()?).await?;
         repaired(&manifest.name()).await?;
-        let catalog = self.refresh().await?;
+        let catalog = self.reread(&[manifest.name()]).await?;
         let is_replaced = catalog.trusted_of(&manifest.id.class).any(|other| other.key() > manifest.key());
         if !is_replaced
             && let Some(part) = manifest.parts().find(|part| !catalog.files.contains_key(&part.name))
@@ -108,18 +108,25 @@ impl Snapshots {
     /// Deletes the files of a class that its kept snapshots do not need.
     pub(crate) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
         let Some(settings) = self.settings() else { return Ok(()) };
-        let retained =
-            self.retained(&settings, catalog.trusted_of(class).collect(), &catalog.timeline(class));
+        let retainable = catalog.of(class).filter(|manifest| catalog.is_retainable(manifest));
+        let retained = self.retained(&settings, retainable.collect(), &catalog.timeline(class));
         // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
         let mut garbage =
             catalog.garbage(class, settings.configured.keep as usize, &retained, !settings.has_bucket());
+        let store = self.store()?;
+        if !garbage.is_empty() && store.is_remote() {
+            let changed = changed_manifests(&*store, catalog, class).await?;
+            // The next snapshot prunes instead.
+            if !changed.is_empty() {
+                return self.reread(&changed).await.map(drop);
+            }
+        }
         for upload in self.0.uploads.lock().iter().filter_map(Weak::upgrade) {
             // A damaged file must not outlive its mark.
             let intact = upload.parts().map(|part| &part.name).filter(|name| !catalog.is_damaged(name));
             let needed: BTreeSet<&String> = intact.collect();
             garbage.retain(|name| !needed.contains(name));
         }
-        let store = self.store()?;
         for name in &garbage {
             store.delete(name).await?;
         }
@@ -163,4 +170,14 @@ impl Snapshots {
         self.active().is_some_and(|active| active.settings.has_bucket())
             || self.0.synced.load(Ordering::Relaxed)
     }
+}
+
+/// The cached manifests of a class that are no longer in the store as they were. A prune on their strength could delete
+/// the files of their replacements, or the fallback for a damaged one.
+async fn changed_manifests(store: &dyn Store, catalog: &Catalog, class: &str) -> Result<Vec<String>, Error> {
+    let names: Vec<String> = catalog.of(class).map(Manifest::name).collect();
+    let stored = read_manifests(store, &names.iter().collect::<Vec<_>>()).await?;
+    let is_changed =
+        |manifest: &&Manifest| !matches!(stored.get(&manifest.name()), Some(Ok(found)) if found == *manifest);
+    Ok(catalog.of(class).filter(is_changed).map(Manifest::name).collect())
 }

@@ -96,7 +96,7 @@ impl Snapshots {
         let Some((active, catalog)) = self.active().zip(self.catalog()) else { return Ok(None) };
         let Some(base) = base::choose(id, &catalog, active.settings.configured.keep) else { return Ok(None) };
         match self.stage_part(self.store()?, &base.index, staging).await {
-            Err(Error::Missing(_) | Error::Damaged(_)) => Ok(None),
+            Err(Error::Missing(_) | Error::Damaged(_) | Error::Archived(_)) => Ok(None),
             staged => staged.map(|()| Some(base)),
         }
     }

@@ -33,6 +33,9 @@ rows! {
     MembersRefused [SharedCondition]
         "A standalone group's new list names none of its voters."
         "Stop the new members, and add them to the old list first.";
+    SnapshotArchived [Relayed, SharedCondition, Warning, StopsBacktest]
+        "The bucket has moved a snapshot's file to an archive storage class, such as Glacier."
+        "Exclude the engine's objects from that lifecycle rule. The agents take new snapshots.";
     SnapshotDamaged [Relayed, Warning, StopsBacktest]
         "A snapshot's file does not match its checksum."
         "Check the storage. The agents take a new snapshot.";

@@ -30,7 +30,7 @@ pub(crate) fn choose(id: &SnapshotId, catalog: &Catalog, keep: u32) -> Option<Bl
     let fallbacks = stored().filter(|manifest| keep > 1 && Some(manifest.key()) >= newest);
     let taken: BTreeSet<&String> = fallbacks.flat_map(Manifest::parts).map(|part| &part.name).collect();
     let earlier =
-        stored().filter(|manifest| manifest.id.position < id.position && !catalog.is_rejected(manifest));
+        stored().filter(|manifest| manifest.id.position < id.position && catalog.is_reusable(manifest));
     let base = earlier
         .filter_map(blocks)
         .rfind(|base| base.packs.iter().all(|pack| !taken.contains(&pack.part.name)))?;

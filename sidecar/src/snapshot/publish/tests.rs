@@ -194,7 +194,8 @@ async fn a_listing_from_before_another_agents_prune_has_no_garbage() {
     agent.publish(Replica { last: 120, ..Replica::default() }, 0).await.unwrap();
     assert_eq!(agent.stored(), [10, 110, 120]);
 
-    let outdated = Catalog::from_listing(&*agent.snapshots.store().unwrap(), lineage, files).await.unwrap();
+    let store = agent.snapshots.store().unwrap();
+    let outdated = Catalog::from_listing(&*store, lineage, files, Default::default()).await.unwrap();
     assert_eq!(outdated.garbage("a", 2, &[], false), Vec::<String>::new());
 }
 

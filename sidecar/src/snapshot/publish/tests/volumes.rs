@@ -1,5 +1,6 @@
 //! Tests of storing, copying and pruning a volume's snapshots while stores fail.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
@@ -7,6 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::settings::BLOCKS_LEVEL;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::snapshot::ignored::Ignored;
@@ -17,6 +19,8 @@ use crate::snapshot::store::{Files, Listing, Store};
 use crate::snapshot::volume::Volume;
 use crate::snapshot::volume::fixture::{noise, overwrite};
 
+mod bucket;
+
 const STATE_BYTES: usize = 400_000;
 
 /// Refuses every change after a number of them, as if its client had been killed.
@@ -25,6 +29,9 @@ struct Bucket {
     store: LocalStore,
     changes: AtomicUsize,
     downloaded: AtomicUsize,
+    manifest_reads: AtomicUsize,
+    /// The files in an archive storage class.
+    archived: Mutex<BTreeSet<String>>,
 }
 
 impl Bucket {
@@ -38,6 +45,7 @@ impl Bucket {
 #[async_trait]
 impl Files for Bucket {
     async fn download(&self, part: &Part, to: &Path) -> Result<(), Error> {
+        self.probe(&part.name).await?;
         self.downloaded.fetch_add(part.bytes as usize, Ordering::SeqCst);
         Ok(fs::write(to, self.store.read(&part.name).await?)?)
     }
@@ -50,7 +58,13 @@ impl Store for Bucket {
     }
 
     async fn read(&self, name: &str) -> Result<Bytes, Error> {
+        self.probe(name).await?;
+        self.manifest_reads.fetch_add(name.ends_with(".manifest").into(), Ordering::SeqCst);
         self.store.read(name).await
+    }
+
+    async fn probe(&self, name: &str) -> Result<(), Error> {
+        if self.archived.lock().contains(name) { Err(Error::Archived(name.into())) } else { Ok(()) }
     }
 
     async fn write(&self, name: &str, content: Bytes) -> Result<(), Error> {
@@ -87,7 +101,13 @@ impl Class {
     async fn new() -> Self {
         let mut agent = Agent::with_snapshots(&[]).await;
         let store = LocalStore::new(agent.folder.path(), StagingArea::new(agent.folder.path(), None));
-        let bucket = Arc::new(Bucket { store, changes: usize::MAX.into(), downloaded: 0.into() });
+        let bucket = Arc::new(Bucket {
+            store,
+            changes: usize::MAX.into(),
+            downloaded: 0.into(),
+            manifest_reads: 0.into(),
+            archived: Mutex::default(),
+        });
         agent.snapshots = join(&agent, Snapshots::in_bucket(bucket.clone()), agent.folder.path(), None);
         Self { agent, bucket, volume: TempDir::new().unwrap(), level: BLOCKS_LEVEL }
     }
