@@ -3,6 +3,7 @@
 pub mod additions;
 pub mod agents;
 pub mod authorize;
+pub mod bucket;
 pub mod conflict_free;
 pub mod consensus_group;
 pub mod deterministic;

@@ -395,7 +395,7 @@ impl Document {
         check(self.kafka.is_some() || !mirrored, "group.ingest and group.publish require kafka");
         let snapshots = self.features.snapshots.as_ref();
         check(
-            self.group.is_some() || snapshots.is_none_or(|snapshots| snapshots.s3.is_some()),
+            self.group.is_some() || snapshots.is_none_or(snapshots::Snapshots::has_bucket),
             "snapshots.s3 is required with the Kafka backend and the Pulsar backend",
         );
         let fixed = self.group.as_ref().and_then(|group| group.fixed.as_ref());

@@ -119,7 +119,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         max_lag: snapshots::max_lag(spec, &mut errors),
     };
     super::spellings::check(object, &mut errors);
-    snapshots::check(spec, &mut errors);
+    snapshots::check(object, &mut errors);
     import::check(spec, &mut errors);
     pod::check(spec, &mut errors);
     explain_units(spec, &mut errors);

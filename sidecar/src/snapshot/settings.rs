@@ -88,9 +88,9 @@ impl Settings {
         matches!(self.source(), Source::Commands { rules } if rules.iter().any(|rule| rule.compact))
     }
 
-    /// Whether the snapshots are in S3, and not on each member's volume.
+    /// Whether the snapshots are in a bucket, and not on each member's volume.
     pub(crate) fn has_bucket(&self) -> bool {
-        self.configured.s3.is_some()
+        self.configured.has_bucket()
     }
 
     pub(crate) fn source(&self) -> Source {

@@ -39,6 +39,12 @@ impl Snapshots {
         self.every_commands == Self::default().every_commands
     }
 
+    /// Whether the snapshots are in a bucket that all agents share, and not on each member's volume.
+    #[must_use]
+    pub fn has_bucket(&self) -> bool {
+        self.s3.is_some()
+    }
+
     /// Names the place where the snapshots are stored. Credentials and the region are not part of it.
     #[must_use]
     pub fn location(&self) -> String {

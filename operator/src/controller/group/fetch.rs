@@ -143,9 +143,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         let uid = object.uid().unwrap_or_default();
         Some(context.group_cache().decisions(name, (&uid, topic), Instant::now()))
     });
-    let has_bucket =
-        |engine: &Arc<DecisionEngine>| engine.spec.snapshots.iter().any(|snapshots| snapshots.s3.is_some());
-    let archive = match referencing.iter().find(is_bound).is_some_and(has_bucket) {
+    let archive = match referencing.iter().find(is_bound).is_some_and(|engine| engine.has_bucket()) {
         true => archive::look_up(&pods, &context.calls).await,
         false => Archive::NotConfigured,
     };

@@ -15,11 +15,12 @@ use crate::model::extensions::milliseconds;
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(5);
 
 /// Records an error for each combination of snapshot fields that cannot work.
-pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
+pub(super) fn check(object: &DecisionEngine, errors: &mut ValidationErrors) {
+    let spec = &object.spec;
     if let Some(snapshots) = &spec.snapshots {
         let raft = spec.consensus_group.is_some();
         errors.require(
-            raft || snapshots.s3.is_some(),
+            raft || object.has_bucket(),
             "spec.snapshots.s3 is required with the Kafka backend and the Pulsar backend",
         );
         errors.require(
@@ -137,7 +138,7 @@ mod tests {
 
     fn errors_of(backend: &str, rest: &str, class: &str) -> String {
         let mut errors = ValidationErrors::default();
-        check(&spec(backend, rest, class), &mut errors);
+        check(&DecisionEngine::new("e", spec(backend, rest, class)), &mut errors);
         errors.into_message().unwrap_or_default()
     }
 

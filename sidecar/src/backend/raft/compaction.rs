@@ -122,7 +122,7 @@ impl Compaction {
     async fn round(&self, consumers: Consumers) -> bool {
         let Some(settings) = self.snapshots.settings() else { return true };
         let view = self.log.view();
-        let is_local = settings.configured.s3.is_none();
+        let is_local = !settings.has_bucket();
         if let Some(key) = consumers.awaited.filter(|key| is_local && !self.snapshots.has(*key)) {
             Box::pin(self.fetch(&view, &settings.class, key)).await;
         }

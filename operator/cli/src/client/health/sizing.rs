@@ -63,7 +63,7 @@ fn copy_space(files: u64, volume: u64) -> u64 {
 /// The bytes that snapshots can take on the volume of an agent of `class`. `retain` gives way, so it does not count.
 fn snapshot_space(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<u64> {
     let settings = engine.spec.snapshots.as_ref()?;
-    if settings.s3.is_some() {
+    if engine.has_bucket() {
         return compressed_size(class, agents);
     }
     let whole_copies = u64::from(settings.keep.unsigned_abs()) + 1;

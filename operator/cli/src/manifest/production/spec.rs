@@ -19,7 +19,7 @@ pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
             "Set spec.restrictLocalApi to true.",
         )
     });
-    classes.chain(local_api).chain(durability(spec)).chain(connections(spec)).collect()
+    classes.chain(local_api).chain(durability(engine)).chain(connections(spec)).collect()
 }
 
 fn class(engine: &DecisionEngine, agent: &Agent) -> Vec<Finding> {
@@ -93,7 +93,8 @@ pub(super) fn generator(engine: &DecisionEngine, agent: &Agent) -> Option<Findin
     Some(Finding::warning("GeneratorOutdated", message, fix))
 }
 
-fn durability(spec: &DecisionEngineSpec) -> Vec<Finding> {
+fn durability(engine: &DecisionEngine) -> Vec<Finding> {
+    let spec = &engine.spec;
     let mut findings = Vec::new();
     if let Some(kafka) = &spec.kafka
         && (kafka.replication_factor < 3
@@ -113,7 +114,7 @@ fn durability(spec: &DecisionEngineSpec) -> Vec<Finding> {
         ));
         return findings;
     };
-    if snapshots.s3.is_none() {
+    if !engine.has_bucket() {
         findings.push(Finding::warning(
             "SnapshotsInCluster",
             "The snapshots are only on the pods' volumes, and are lost with them. A backup of those volumes, such as \

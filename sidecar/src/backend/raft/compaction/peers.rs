@@ -91,7 +91,7 @@ async fn inventory(
     }
     let published = member.log().and_then(|log| log.view().mirrored.published);
     let (snapshots, rejected) = match snapshots.settings() {
-        Some(settings) if settings.configured.s3.is_none() => {
+        Some(settings) if !settings.has_bucket() => {
             let catalog = snapshots.catalog().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
             (catalog.snapshots.clone(), catalog.rejected.clone())
         }
