@@ -29,6 +29,7 @@ use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
 use agents::Agent;
+use bucket::Bucket;
 use conflict_free::ConflictFree;
 use consensus_group::ConsensusGroupRef;
 use events::Events;
@@ -69,8 +70,8 @@ use upstreams::Upstream;
         .message("an added class requires startAt: Now, and the startAt of an existing class cannot be changed, because each class's state is tied to this log. Set startAt: Now only in the new class."),
     validation = Rule::new("self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)")
         .message("replicate.service.name must be unique across classes. Give each class its own Service name."),
-    validation = Rule::new("!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)")
-        .message("snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket."),
+    validation = Rule::new("!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3) || has(self.snapshots.azure) || has(self.snapshots.gcs)")
+        .message("snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket, or use snapshots.azure or snapshots.gcs instead."),
     validation = Rule::new("!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog")
         .message("snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog."),
     validation = Rule::new("has(self.__import__) == has(oldSelf.__import__)")
@@ -154,7 +155,8 @@ pub struct DecisionEngineSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub subscriptions: Vec<Subscription>,
     /// Starts the engine from an export. With `import: {}`, the engine waits for `decree import`. With `s3`,
-    /// its sidecars download the export. Cannot be added or removed after creation. See docs/how-to/backup.md.
+    /// `azure` or `gcs`, its sidecars download the export. Cannot be added or removed after creation. See
+    /// docs/how-to/backup.md.
     ///
     /// The engine accepts no write until the import is complete. It is `Ready` meanwhile, but its pods are not.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,6 +176,30 @@ crate::additions::resource::define! {
     /// A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod
     /// labeled `decree.dev/engine`.
     DecisionEngine { spec: DecisionEngineSpec, status: DecisionEngineStatus }
+}
+
+impl DecisionEngine {
+    /// The buckets that `spec.snapshots` names. A valid spec has at most one.
+    #[must_use]
+    pub fn buckets(&self) -> Vec<Bucket> {
+        let Some(snapshots) = &self.spec.snapshots else { return Vec::new() };
+        let added = self.spec_additions().snapshots;
+        let azure = added.azure.map(|azure| Bucket::azure(azure.container, azure.prefix.unwrap_or_default()));
+        let gcs = added.gcs.map(|gcs| Bucket::gcs(gcs.bucket, gcs.prefix.unwrap_or_default()));
+        [snapshots.s3.clone().map(Bucket::from), azure, gcs].into_iter().flatten().collect()
+    }
+
+    /// The bucket that stores the snapshots.
+    #[must_use]
+    pub fn bucket(&self) -> Option<Bucket> {
+        self.buckets().into_iter().next()
+    }
+
+    /// Whether the snapshots are in a bucket that all agents share, and not on each member's volume.
+    #[must_use]
+    pub fn has_bucket(&self) -> bool {
+        self.bucket().is_some()
+    }
 }
 
 /// The resource as the API server stores it, with its additions.

@@ -1,6 +1,7 @@
 //! What a test creates and inspects: its namespace, manifests, agents and groups, and connections to them.
 
 pub mod agents;
+pub mod azurite;
 pub mod cli;
 pub mod groups;
 pub mod guides;

@@ -256,6 +256,11 @@ impl Parts {
         Ok(self.ensure_part(&node::pouchdb_recipe(), progress, node::build)?.join("node_modules"))
     }
 
+    /// Only Azurite, the emulator of Azure Blob Storage. Returns its `node_modules`.
+    pub fn ensure_azurite(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::azurite_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
     /// Only the tools and libraries that check the Node hook. Returns their `node_modules`.
     pub fn ensure_node_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
         Ok(self.ensure_part(&node::hook_tools_recipe(), progress, node::build)?.join("node_modules"))

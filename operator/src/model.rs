@@ -1,6 +1,7 @@
 //! What an engine's spec means: its validation, the credentials that it references and the sidecar
 //! configuration that it renders to. No I/O. The `decree` command uses this module too.
 
+pub(crate) mod aws_iam;
 pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
@@ -17,12 +18,14 @@ pub(crate) mod import;
 pub mod local_api;
 #[cfg(not(decree_quickstart))]
 pub mod mesh;
+mod pod_identity;
 pub mod pulsar;
 pub(crate) mod quantity;
 pub mod reasons;
 mod released_names;
 pub mod resync;
 mod rules;
+pub mod secrets;
 pub mod sidecar_config;
 pub mod skip;
 pub mod spec;

@@ -335,7 +335,7 @@ impl Snapshots {
         let trouble = loaded.as_ref().err().map(|error| {
             format!(
                 "Cannot list the snapshots: {error}. No snapshot is taken or restored until the store is \
-                 available. Check spec.snapshots.s3 and its credentials."
+                 available. Check the bucket in spec.snapshots and its credentials."
             )
         });
         self.report(reason::SNAPSHOT_STORE_UNAVAILABLE, trouble);

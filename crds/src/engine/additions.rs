@@ -5,6 +5,8 @@ use kube::core::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::bucket::{Azure, Gcs};
+use super::kafka::SecretName;
 use crate::additions::is_default;
 
 /// Additions to `spec`.
@@ -15,6 +17,12 @@ pub struct SpecAdditions {
     /// The classes, in any order. One without additions may be missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentAdditions>,
+    /// Additions to `kafka`.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
+    pub kafka: KafkaAdditions,
+    /// Additions to `snapshots`.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
+    pub snapshots: SnapshotsAdditions,
     /// What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload: Option<Overload>,
@@ -81,6 +89,93 @@ pub struct UpstreamAdditions {
     /// docs/how-to/streams.md.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stream: bool,
+}
+
+/// Additions to `spec.kafka`.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+#[x_kube(validation = Rule::new("!has(self.awsIam) || (has(self.tls) && !has(self.sasl))")
+    .message("kafka.awsIam requires kafka.tls, and cannot be combined with kafka.sasl. Set tls: {} and remove sasl."))]
+pub struct KafkaAdditions {
+    /// Authenticates the agents to Amazon MSK with IAM, instead of `sasl`. Requires `tls`. See
+    /// docs/how-to/kafka.md#amazon-msk-with-iam.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aws_iam: Option<AwsIam>,
+    /// Additions to `admin`.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "crate::additions::or_default")]
+    pub admin: AdminAdditions,
+}
+
+/// Additions to `spec.kafka.admin`.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+#[x_kube(validation = Rule::new("!has(self.awsIam) || (has(self.tls) && !has(self.sasl))")
+    .message("kafka.admin.awsIam requires kafka.admin.tls, and cannot be combined with kafka.admin.sasl. Set tls: {} and remove sasl."))]
+pub struct AdminAdditions {
+    /// Authenticates the operator to Amazon MSK with IAM. Same format as `kafka.awsIam`, and not inherited from it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aws_iam: Option<AwsIam>,
+}
+
+/// An AWS identity for Amazon MSK.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AwsIam {
+    /// The cluster's region, for example `eu-west-1`.
+    #[schemars(length(min = 1, max = 64), pattern(r"^[a-z0-9][-a-z0-9]*$"))]
+    pub region: String,
+    /// Secret with the keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Default: the workload identity of the pod
+    /// that connects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<SecretName>,
+}
+
+/// Additions to `spec.snapshots`.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+#[x_kube(validation = Rule::new("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1")
+    .message("snapshots may have only one of s3, azure and gcs. To move the snapshots, replace one with the other."))]
+pub struct SnapshotsAdditions {
+    /// The container in Azure Blob Storage that stores the snapshots, instead of `s3`. See
+    /// docs/how-to/buckets.md#azure-blob-storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub azure: Option<AzureSnapshots>,
+    /// The bucket in Google Cloud Storage that stores the snapshots, instead of `s3`. See
+    /// docs/how-to/buckets.md#google-cloud-storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gcs: Option<GcsSnapshots>,
+}
+
+/// Snapshots in Azure Blob Storage.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AzureSnapshots {
+    /// The container, and how to reach it.
+    #[serde(flatten)]
+    pub container: Azure,
+    /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub prefix: Option<String>,
+}
+
+/// Snapshots in Google Cloud Storage.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct GcsSnapshots {
+    /// The bucket, and how to reach it.
+    #[serde(flatten)]
+    pub bucket: Gcs,
+    /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub prefix: Option<String>,
 }
 
 /// Settings for overload.

@@ -1,8 +1,10 @@
 //! `spec.import`: starts an engine from an export.
 
+use decree_wire::document::snapshots::Provider;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use super::bucket::{Azure, Bucket, Gcs};
 use super::kafka::SecretName;
 use super::tls::ClientTls;
 
@@ -13,12 +15,16 @@ use super::tls::ClientTls;
     validation = Rule::new("!has(oldSelf.firstPosition) || (has(self.firstPosition) && self.firstPosition == oldSelf.firstPosition)")
         .message("import.firstPosition cannot be changed or removed, because the log's positions depend on it. Create a new DecisionEngine to use another."),
     validation = Rule::new("!has(self.s3) || has(self.firstPosition)")
-        .message("import.s3 requires import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one.")
+        .message("import.s3 requires import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one."),
+    validation = Rule::new("!(has(self.azure) || has(self.gcs)) || has(self.firstPosition)")
+        .message("import.azure and import.gcs require import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one."),
+    validation = Rule::new("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1")
+        .message("import may have only one of s3, azure and gcs. Remove the others.")
 )]
 #[non_exhaustive]
 pub struct Import {
     /// The position at which this engine's own log starts. It must be at least the number that `decree export`
-    /// prints, so that positions never go back. Required with `s3`. Otherwise `decree import` sets it if it is
+    /// prints, so that positions never go back. Required with a bucket. Otherwise `decree import` sets it if it is
     /// missing, and a Raft group does not start before then. Range: 1 to 4503599627370496.
     ///
     /// It cannot be changed once it is set. Keep it, also if you recreate the engine. On Kafka and Pulsar, an
@@ -30,6 +36,65 @@ pub struct Import {
     /// this field. Do so before you delete its Secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Object>,
+    /// Like `s3`, for an export in Azure Blob Storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub azure: Option<AzureObject>,
+    /// Like `s3`, for an export in Google Cloud Storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gcs: Option<GcsObject>,
+}
+
+impl Import {
+    /// The objects that the fields name. A valid spec has at most one.
+    #[must_use]
+    pub fn objects(&self) -> Vec<Bucket> {
+        let s3 = self.s3.clone().map(|S3Object { endpoint, region, bucket, key, secret, tls }| Bucket {
+            provider: Provider::S3,
+            name: bucket,
+            path: key,
+            endpoint,
+            region,
+            secret,
+            tls,
+        });
+        let azure = self.azure.clone().map(|object| Bucket::azure(object.container, object.key));
+        let gcs = self.gcs.clone().map(|object| Bucket::gcs(object.bucket, object.key));
+        [s3, azure, gcs].into_iter().flatten().collect()
+    }
+
+    /// The export that the sidecars download.
+    #[must_use]
+    pub fn object(&self) -> Option<Bucket> {
+        self.objects().into_iter().next()
+    }
+}
+
+/// A blob in Azure Blob Storage.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AzureObject {
+    /// The container, and how to reach it.
+    #[serde(flatten)]
+    pub container: Azure,
+    /// The blob's name, for example `backups/policy.decree`. No segment may be empty, `.` or `..`.
+    #[schemars(length(min = 1, max = 1024))]
+    #[x_kube(validation = Rule::new("!self.matches('(^|/)[.]{0,2}(/|$)')")
+        .message("import.azure.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end."))]
+    pub key: String,
+}
+
+/// An object in Google Cloud Storage.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GcsObject {
+    /// The bucket, and how to reach it.
+    #[serde(flatten)]
+    pub bucket: Gcs,
+    /// The object's name, for example `backups/policy.decree`. No segment may be empty, `.` or `..`.
+    #[schemars(length(min = 1, max = 1024))]
+    #[x_kube(validation = Rule::new("!self.matches('(^|/)[.]{0,2}(/|$)')")
+        .message("import.gcs.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end."))]
+    pub key: String,
 }
 
 /// An object in Amazon S3 or on a compatible server.

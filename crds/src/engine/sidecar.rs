@@ -22,7 +22,7 @@ pub struct Sidecar {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
     /// OpenTelemetry, AWS and proxy environment variables for the sidecar, at most 32. `spec.telemetry` and
-    /// `spec.snapshots.s3` override them.
+    /// `spec.snapshots` override them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]

@@ -2,10 +2,12 @@
 
 use std::time;
 
+use decree_wire::document::snapshots::Provider;
 use kube::KubeSchema;
 use kube::core::Duration;
 use serde::{Deserialize, Serialize};
 
+use super::bucket::Bucket;
 use super::kafka::SecretName;
 use super::tls::ClientTls;
 
@@ -46,8 +48,8 @@ pub struct Snapshots {
     /// backend, because a Raft log is always purged. Default: false.
     #[serde(default)]
     pub trim_log: bool,
-    /// The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a group
-    /// keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
+    /// The S3 bucket that stores the snapshots. Kafka and Pulsar require this, `azure` or `gcs`. Without a bucket, the
+    /// members of a group keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
 }
@@ -100,6 +102,13 @@ pub struct S3 {
     /// Certificates for an `https://` endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
+}
+
+impl From<S3> for Bucket {
+    fn from(S3 { endpoint, region, bucket, prefix, secret, tls }: S3) -> Self {
+        let path = prefix.unwrap_or_default();
+        Self { provider: Provider::S3, name: bucket, path, endpoint, region, secret, tls }
+    }
 }
 
 /// How a class's state is captured and restored.

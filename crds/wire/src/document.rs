@@ -1,7 +1,8 @@
 //! The sidecar configuration, which the operator distributes to an engine's agents in one Secret.
 //!
 //! A configuration has level 1, or 5 with `authorize`, 6 with `pulsar`, 9 with `enrich`, 10 with `import`, 11 with
-//! `upstreamEgress`, 14 with `startNow`, 15 with `jwt` or a restricted local API, or 16 with a structured webhook.
+//! `upstreamEgress`, 14 with `startNow`, 15 with `jwt` or a restricted local API, 16 with a structured webhook, or 22
+//! with a bucket outside S3 or with Amazon MSK's IAM.
 //! `Extensions` and `batch` were added without a level, and an older sidecar ignores them.
 
 use std::collections::BTreeMap;
@@ -177,7 +178,8 @@ pub struct Sasl {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OAuth {
-    /// The token endpoint.
+    /// The token endpoint, or `aws-msk-iam://REGION` for Amazon MSK's IAM. The user name and the password are then an
+    /// access key, or empty for the pod's identity.
     pub token_url: String,
     /// The `scope` parameter of the request.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -101,6 +101,8 @@ pub const ROUTES_LEVEL: u32 = 22;
 pub const STREAMED_CALLS_LEVEL: u32 = 22;
 /// The protocol level from which [`Concurrency::limit`] may exceed [`BASE_CONCURRENCY`].
 pub const HIGH_CONCURRENCY_LEVEL: u32 = 22;
+/// The protocol level from which sidecars can use buckets in Azure and Google Cloud, and Amazon MSK's IAM.
+pub const CLOUDS_LEVEL: u32 = 22;
 
 /// The value of a `settings` control entry.
 ///

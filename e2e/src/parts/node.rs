@@ -1,4 +1,4 @@
-//! npm packages: real Node applications, and what checks and tests the Node hook and the web page.
+//! npm packages: real Node applications, Azurite, and what checks and tests the Node hook and the web page.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -28,6 +28,12 @@ pub(super) fn pouchdb_recipe() -> Recipe {
         files: vec![("package.json", manifest)],
         flags: Vec::new(),
     }
+}
+
+/// Later versions need Node.js 22.
+pub(super) fn azurite_recipe() -> Recipe {
+    let manifest = r#"{"private": true, "dependencies": {"azurite": "3.35.0"}}"#;
+    Recipe { name: "azurite", version: "3.35.0", files: vec![("package.json", manifest)], flags: Vec::new() }
 }
 
 pub(super) fn frameworks_recipe() -> Recipe {

@@ -87,6 +87,17 @@ const CAPABILITIES: &[Capability] = &[
         }],
     },
     Capability {
+        name: "a network namespace",
+        keywords: &["network namespace"],
+        checks: &[
+            Check {
+                script: r#"unshare $([ "$(id -u)" = 0 ] || echo --map-root-user) --net true"#,
+                problem: "root needs CAP_SYS_ADMIN for one, and other users need user namespaces",
+            },
+            Check { script: "$INSTALLS || command -v ip", problem: "ip is not on PATH" },
+        ],
+    },
+    Capability {
         name: "loop devices",
         keywords: &["loop devices"],
         checks: &[
@@ -145,7 +156,11 @@ const CAPABILITIES: &[Capability] = &[
             problem: "JDK 17 or later with Maven is not on PATH",
         }],
     },
-    Capability { name: "OPA and Helm", keywords: &["OPA", "Helm"], checks: &[GO_PROGRAMS] },
+    Capability {
+        name: "OPA, Helm and SeaweedFS",
+        keywords: &["OPA", "Helm", "SeaweedFS"],
+        checks: &[GO_PROGRAMS],
+    },
     Capability {
         name: "promtool",
         keywords: &["promtool"],

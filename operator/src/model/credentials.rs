@@ -8,6 +8,7 @@ use decree_kafka::{ClientCertificate, Connection, OAuth, Sasl, Tls};
 use decree_wire::document::{Mechanism, file};
 
 use crate::model::conditions::Problem;
+use crate::model::pod_identity::{FOREIGN_BROKERS, NO_SECRET, is_msk, pod_identity_region};
 use crate::model::spec::{self, Access};
 
 /// The operator's Kafka client ID, as it appears in broker logs.
@@ -15,6 +16,7 @@ pub const KAFKA_CLIENT_ID: &str = "decree-operator";
 
 /// The only key of a Strimzi user Secret that has the user's name.
 const JAAS_CONFIG: &str = "sasl.jaas.config";
+const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
 
 /// A Secret's data, by key.
 pub type Data = BTreeMap<String, Vec<u8>>;
@@ -26,8 +28,8 @@ pub type Secrets = BTreeMap<String, Option<Data>>;
 pub struct Credentials {
     /// The operator's Kafka connection, or `None` if the engine does not use Kafka.
     pub operator: Option<Result<Connection, Problem>>,
-    /// The agents' Kafka connection, or `None` if they have no identity of their own or their credentials are
-    /// unusable.
+    /// The agents' Kafka connection, or `None` if they have no identity of their own, or the operator cannot use
+    /// their credentials.
     pub agents: Option<Connection>,
     /// The operator's Pulsar connection, or `None` if the engine does not use Pulsar.
     pub pulsar: Option<Result<decree_pulsar::Connection, Problem>>,
@@ -42,6 +44,14 @@ pub struct Credentials {
 pub fn accesses(kafka: &Kafka) -> (Access, Option<Access>) {
     let agents = access(kafka.tls.as_ref(), kafka.sasl.as_ref());
     (agents, kafka.admin.as_ref().map(|admin| access(admin.tls.as_ref(), admin.sasl.as_ref())))
+}
+
+/// Whether the operator would send a token for its own role to a server that may not be Amazon MSK. A token is valid
+/// for every cluster of its region, so that server could use the role. `kafka` must have `sasl` in place of `awsIam`.
+pub(super) fn exposes_operator(kafka: &Kafka) -> bool {
+    let (agents, admin) = accesses(kafka);
+    let operator = admin.unwrap_or(agents);
+    pod_identity_region(&operator).is_some_and(|region| operator.tls.is_none() || !is_msk(kafka, region))
 }
 
 fn access(tls: Option<&kafka::Tls>, sasl: Option<&kafka::Sasl>) -> Access {
@@ -75,7 +85,7 @@ pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     for Access { tls, sasl, oauth, .. } in [Some(agents), admin].into_iter().flatten() {
         let tls = tls.unwrap_or_default();
         names.extend(tls.ca.map(|(name, _)| name).into_iter().chain(tls.client));
-        names.extend(sasl.map(|(_, name)| name));
+        names.extend(sasl.map(|(_, name)| name).filter(|name| name != NO_SECRET));
         names.extend(oauth.and_then(|oauth| Some(oauth.ca_secret?.name)));
     }
     names
@@ -95,8 +105,10 @@ pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
         match secured(agents, "spec.kafka", secrets) {
             Ok((tls, sasl)) => {
                 files.extend(files_of(tls.as_ref(), sasl.as_ref()));
-                agents_connection =
-                    (admin.is_some() || agents.authenticates()).then(|| connection(kafka, (tls, sasl)));
+                // The operator cannot assume the identity of the agents' pods.
+                let is_testable = pod_identity_region(agents).is_none();
+                let has_identity = admin.is_some() || agents.authenticates();
+                agents_connection = (is_testable && has_identity).then(|| connection(kafka, (tls, sasl)));
             }
             Err(problem) => problems.push(problem),
         }
@@ -110,6 +122,10 @@ pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
         }
     }
     let operator = kafka_access.map(|(kafka, (agents, admin))| {
+        // An engine is deleted without validation, so the spec's check is not enough.
+        if exposes_operator(kafka) {
+            return Err(Problem::needs_action("InvalidSpec", format!("{FOREIGN_BROKERS}.")));
+        }
         let (access, field) =
             admin.as_ref().map_or((&agents, "spec.kafka"), |admin| (admin, "spec.kafka.admin"));
         Ok(connection(kafka, secured(access, field, secrets)?))
@@ -144,7 +160,20 @@ fn secured(access: &Access, field: &str, secrets: &Secrets) -> Result<Secured, P
     let sasl = match &access.sasl {
         None => None,
         Some((mechanism, secret)) => {
-            let read = |key| line(secret, key, take(secret, key, format!("{field}.sasl.secret"))?);
+            let is_iam =
+                access.oauth.as_ref().is_some_and(|oauth| OAuth::aws_region(&oauth.token_url).is_some());
+            if is_iam && has(secret, SESSION_TOKEN) {
+                return Err(invalid(
+                    secret,
+                    SESSION_TOKEN,
+                    "is not supported by awsIam, which needs a permanent key",
+                ));
+            }
+            let secret_field = format!("{field}.{}.secret", if is_iam { "awsIam" } else { "sasl" });
+            let read = |key| match secret.as_str() {
+                NO_SECRET if is_iam => Ok(String::new()),
+                _ => line(secret, key, take(secret, key, secret_field.clone())?),
+            };
             let (username_key, password_key) =
                 if access.oauth.is_some() { ("clientId", "clientSecret") } else { ("username", "password") };
             let username = match access.sasl_keys.username.as_deref() {

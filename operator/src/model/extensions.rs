@@ -149,14 +149,7 @@ pub(crate) fn import(spec: &DecisionEngineSpec) -> Option<Import> {
     let source = spec.import.as_ref()?;
     let mut import = Import::default();
     import.first_position = source.first_position.and_then(|first| u64::try_from(first).ok()).map(Position);
-    import.s3 = source.s3.as_ref().map(|object| S3 {
-        endpoint: object.endpoint.clone(),
-        region: object.region.clone(),
-        bucket: object.bucket.clone(),
-        prefix: object.key.clone(),
-        access_key: object.secret.as_ref().map(|_| feature_files::IMPORT_ACCESS_KEY.into()),
-        tls: object.tls.as_ref().map(|tls| Server::Import.tls_files(tls)),
-    });
+    import.s3 = source.object().map(|object| Server::Import(object.provider).bucket(&object));
     Some(import)
 }
 

@@ -1,13 +1,14 @@
-//! Copies the Secrets of Redis, S3, upstreams, subscriptions, the trace collector and forward-auth endpoints into files
+//! Copies the Secrets of Redis, buckets, upstreams, subscriptions, the trace collector and forward-auth endpoints into files
 //! next to the sidecar configuration. No I/O.
 
 use std::collections::BTreeSet;
 
 use decree_crds::engine::DecisionEngineSpec;
+use decree_crds::engine::bucket::Bucket;
 use decree_crds::engine::conflict_free::LoginSecret;
 use decree_crds::engine::tls::ClientTls;
 use decree_wire::document::features::Login;
-use decree_wire::document::snapshots::AccessKey;
+use decree_wire::document::snapshots::{AccessKey, Provider, S3, credential};
 use decree_wire::document::{ClientCertificate, Tls};
 use decree_wire::subscription::signing_keys;
 
@@ -17,8 +18,6 @@ use crate::model::credentials::{self, Credentials, Secrets};
 pub(crate) const REDIS_LOGIN: &str = "redis-login.json";
 pub(crate) const SENTINEL_LOGIN: &str = "sentinel-login.json";
 pub(crate) const OTLP_HEADERS: &str = "otlp-headers.json";
-pub(crate) const S3_ACCESS_KEY: &str = "s3-access-key.json";
-pub(crate) const IMPORT_ACCESS_KEY: &str = "import-s3-access-key.json";
 
 /// The name of the file with an upstream's headers.
 pub(crate) fn upstream_headers(upstream: &str) -> String {
@@ -40,25 +39,47 @@ pub(crate) fn signing_secret(subscription: &str) -> String {
 pub(crate) enum Server<'a> {
     Redis,
     Otlp,
-    S3,
-    /// The S3 server with the export that the engine imports.
-    Import,
+    /// The server with the snapshots.
+    Snapshots(Provider),
+    /// The server with the export that the engine imports.
+    Import(Provider),
     Upstream(&'a str),
     /// The forward-auth endpoint or the token issuer of a class.
     Authorize(&'a str),
 }
 
 impl Server<'_> {
-    /// The names of the files for this server's certificates.
-    pub(crate) fn tls_files(self, tls: &ClientTls) -> Tls {
-        let prefix = match self {
+    /// How the names of this server's files begin.
+    fn file_prefix(self) -> String {
+        match self {
             Self::Redis => "redis".to_owned(),
             Self::Otlp => "otlp".to_owned(),
-            Self::S3 => "s3".to_owned(),
-            Self::Import => "import-s3".to_owned(),
+            Self::Snapshots(provider) => provider.field().to_owned(),
+            Self::Import(provider) => format!("import-{}", provider.field()),
             Self::Upstream(name) => format!("upstream-{name}"),
             Self::Authorize(class) => format!("authorize-{class}"),
-        };
+        }
+    }
+
+    fn access_key_file(self) -> String {
+        format!("{}-access-key.json", self.file_prefix())
+    }
+
+    /// A bucket on this server, as the sidecars read it.
+    pub(crate) fn bucket(self, bucket: &Bucket) -> S3 {
+        S3 {
+            endpoint: bucket.endpoint.clone(),
+            region: bucket.region.clone(),
+            bucket: bucket.provider.qualify(&bucket.name),
+            prefix: bucket.path.clone(),
+            access_key: bucket.secret.as_ref().map(|_| self.access_key_file()),
+            tls: bucket.tls.as_ref().map(|tls| self.tls_files(tls)),
+        }
+    }
+
+    /// The names of the files for this server's certificates.
+    pub(crate) fn tls_files(self, tls: &ClientTls) -> Tls {
+        let prefix = self.file_prefix();
         let client = tls.client_secret.as_ref().map(|_| ClientCertificate {
             certificate: format!("{prefix}-client.crt"),
             key: format!("{prefix}-client.key"),
@@ -70,8 +91,8 @@ impl Server<'_> {
         match self {
             Self::Redis => "spec.conflictFree.redis".to_owned(),
             Self::Otlp => "spec.telemetry.otlp".to_owned(),
-            Self::S3 => "spec.snapshots.s3".to_owned(),
-            Self::Import => "spec.import.s3".to_owned(),
+            Self::Snapshots(provider) => format!("spec.snapshots.{}", provider.field()),
+            Self::Import(provider) => format!("spec.import.{}", provider.field()),
             Self::Upstream(name) => format!("spec.upstreams[{name}]"),
             Self::Authorize(class) => format!("spec.agents[{class}].replicate.authorize"),
         }
@@ -87,22 +108,47 @@ struct Source<'a> {
 }
 
 enum Content<'a> {
-    Pem { key: &'a str },
-    Login { password_key: &'a str },
-    SigningSecret { key: &'a str },
+    Pem {
+        key: &'a str,
+    },
+    Login {
+        password_key: &'a str,
+    },
+    SigningSecret {
+        key: &'a str,
+    },
     Headers,
     AccessKey,
+    /// The first of these keys that the Secret has.
+    Credential {
+        kinds: &'static [&'static str],
+    },
 }
 
-/// The names of the Secrets that the optional features reference.
+/// The names of the Secrets that the optional features reference. [`super::secrets::names`] also sees the additions.
 #[must_use]
 pub fn secret_names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
-    sources(spec).into_iter().map(|source| source.secret.to_owned()).collect()
+    secret_names_with(spec, s3_of(spec).as_ref())
 }
 
-/// Adds each file to `credentials`, or the reason why it cannot be built.
+pub(super) fn secret_names_with(spec: &DecisionEngineSpec, bucket: Option<&Bucket>) -> BTreeSet<String> {
+    let import = import_of(spec);
+    sources(spec, bucket, import.as_ref()).into_iter().map(|source| source.secret.to_owned()).collect()
+}
+
+/// Adds each file to `credentials`, or the reason why it cannot be built. [`super::secrets::resolve`] also sees the
+/// additions.
 pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets, credentials: &mut Credentials) {
-    for source in sources(spec) {
+    resolve_with(spec, s3_of(spec).as_ref(), secrets, credentials);
+}
+
+pub(super) fn resolve_with(
+    spec: &DecisionEngineSpec,
+    bucket: Option<&Bucket>,
+    secrets: &Secrets,
+    credentials: &mut Credentials,
+) {
+    for source in sources(spec, bucket, import_of(spec).as_ref()) {
         match read(&source, secrets) {
             Ok(bytes) => _ = credentials.files.insert(source.file, bytes),
             Err(problem) => credentials.problems.push(problem),
@@ -110,7 +156,19 @@ pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets, credentials: &mut C
     }
 }
 
-fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
+fn s3_of(spec: &DecisionEngineSpec) -> Option<Bucket> {
+    spec.snapshots.as_ref()?.s3.clone().map(Bucket::from)
+}
+
+fn import_of(spec: &DecisionEngineSpec) -> Option<Bucket> {
+    spec.import.as_ref()?.object()
+}
+
+fn sources<'a>(
+    spec: &'a DecisionEngineSpec,
+    bucket: Option<&'a Bucket>,
+    import: Option<&'a Bucket>,
+) -> Vec<Source<'a>> {
     let mut sources = Vec::new();
     if let Some(redis) = spec.conflict_free.as_ref().map(|settings| &settings.redis) {
         let sentinel = redis.sentinel.as_ref().and_then(|sentinel| sentinel.secret.as_ref());
@@ -154,26 +212,26 @@ fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
         }));
         add_tls(&mut sources, Server::Otlp, otlp.tls.as_ref());
     }
-    if let Some(s3) = spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
-        sources.extend(s3.secret.as_ref().map(|secret| access_key(S3_ACCESS_KEY, Server::S3, &secret.name)));
-        add_tls(&mut sources, Server::S3, s3.tls.as_ref());
+    if let Some(bucket) = bucket {
+        add_bucket(&mut sources, Server::Snapshots(bucket.provider), bucket);
     }
-    if let Some(s3) = spec.import.as_ref().and_then(|import| import.s3.as_ref()) {
-        sources.extend(
-            s3.secret.as_ref().map(|secret| access_key(IMPORT_ACCESS_KEY, Server::Import, &secret.name)),
-        );
-        add_tls(&mut sources, Server::Import, s3.tls.as_ref());
+    if let Some(object) = import {
+        add_bucket(&mut sources, Server::Import(object.provider), object);
     }
     sources
 }
 
-fn access_key<'a>(file: &str, server: Server<'_>, secret: &'a str) -> Source<'a> {
-    Source {
-        file: file.into(),
+fn add_bucket<'a>(sources: &mut Vec<Source<'a>>, server: Server<'_>, bucket: &'a Bucket) {
+    sources.extend(bucket.secret.as_ref().map(|secret| Source {
+        file: server.access_key_file(),
         field: format!("{}.secret", server.field()),
-        secret,
-        content: Content::AccessKey,
-    }
+        secret: &secret.name,
+        content: match bucket.provider {
+            Provider::S3 => Content::AccessKey,
+            other => Content::Credential { kinds: other.credentials() },
+        },
+    }));
+    add_tls(sources, server, bucket.tls.as_ref());
 }
 
 fn login<'a>(file: &str, field: &str, secret: &'a LoginSecret) -> Source<'a> {
@@ -201,6 +259,25 @@ fn add_tls<'a>(sources: &mut Vec<Source<'a>>, server: Server<'_>, tls: Option<&'
     }
 }
 
+/// Why a credential outside S3 cannot work. The result never quotes it.
+fn credential_error(kind: &str, value: &str) -> Option<&'static str> {
+    match kind {
+        credential::AZURE_ACCOUNT_KEY => {
+            let is_base64 = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+            (!is_base64)
+                .then_some("is not an account key in base64, such as the AccountKey of a connection string")
+        }
+        credential::AZURE_SAS_TOKEN => (!value.contains("sig=") || value.contains("://"))
+            .then_some("is not a SAS token, which is the part of a signed URL after the question mark"),
+        _ => {
+            let key: serde_json::Value = serde_json::from_str(value).unwrap_or_default();
+            let is_key =
+                ["private_key", "private_key_id", "client_email"].iter().all(|name| key[name].is_string());
+            (!is_key).then_some("is not the JSON key of a service account")
+        }
+    }
+}
+
 fn read(Source { field, secret, content, .. }: &Source<'_>, secrets: &Secrets) -> Result<Vec<u8>, Problem> {
     let text = |key: &str| credentials::text(secret, key, field, secrets);
     let line = |key: &str| credentials::line(secret, key, text(key)?);
@@ -219,6 +296,18 @@ fn read(Source { field, secret, content, .. }: &Source<'_>, secrets: &Secrets) -
             let login = Login { username, password: line(password_key)? };
             // Serializing strings cannot fail.
             Ok(serde_json::to_vec(&login).unwrap_or_default())
+        }
+        Content::Credential { kinds } => {
+            let Some(kind) = kinds.iter().find(|kind| text(kind).is_ok()) else {
+                // No Secret has this key, so the problem names all of them.
+                return text(&kinds.join(" or ")).map(String::into_bytes);
+            };
+            let value = text(kind)?.trim().to_owned();
+            if let Some(why) = credential_error(kind, &value) {
+                return Err(credentials::invalid(secret, kind, why));
+            }
+            let key = AccessKey { id: (*kind).to_owned(), secret: value, session_token: None };
+            Ok(serde_json::to_vec(&key).unwrap_or_default())
         }
         Content::AccessKey => {
             // Unlike a password, an access key never ends in a line break, so dropping one is safe.

@@ -8,6 +8,7 @@ use decree_wire::document::{
     AUTHORIZE_LEVEL, Class, ClientCertificate, Document, Kafka, LEVEL, OAuth, PULSAR_LEVEL, Pulsar, Sasl,
     Tls, file,
 };
+use decree_wire::settings::CLOUDS_LEVEL;
 
 use crate::model::spec::{self, Backend, Engine};
 
@@ -47,8 +48,10 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         Backend::Pulsar(settings) => (Some(pulsar(settings, topic_id.clone())), PULSAR_LEVEL),
         Backend::Kafka(_) | Backend::Group(_) => (None, if authorizes { AUTHORIZE_LEVEL } else { LEVEL }),
     };
+    let oauth = engine.kafka().and_then(|kafka| kafka.access.oauth.as_ref());
+    let uses_iam = oauth.is_some_and(|oauth| decree_kafka::OAuth::aws_region(&oauth.token_url).is_some());
     Document {
-        level,
+        level: if uses_iam { CLOUDS_LEVEL } else { level },
         engine: name.clone(),
         cluster: cluster.to_owned(),
         kafka: engine.kafka().map(|kafka| topics(kafka, topic_id, group.is_none())),

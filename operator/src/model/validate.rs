@@ -119,6 +119,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         max_lag: snapshots::max_lag(spec, &mut errors),
     };
     super::spellings::check(object, &mut errors);
+    super::aws_iam::check(object, &mut errors);
     snapshots::check(object, &mut errors);
     import::check(spec, &mut errors);
     pod::check(spec, &mut errors);
@@ -163,7 +164,8 @@ fn backend(
     name: &str,
     errors: &mut ValidationErrors,
 ) -> (Backend, Option<Box<Kafka>>) {
-    let kafka = object.spec.kafka.as_ref();
+    let spec = super::aws_iam::spec(object);
+    let kafka = spec.kafka.as_ref();
     let group = object.spec.consensus_group.as_ref();
     let max_record = raised_body_limit(&object.spec).map(|limit| limit + RECORD_OVERHEAD);
     if let Some(spec) = &object.spec.pulsar {

@@ -54,7 +54,7 @@ pub struct Sasl {
 /// How to get an access token with the OAuth 2.0 client credentials grant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OAuth {
-    /// The token endpoint.
+    /// The token endpoint, or [`Self::aws_iam_url`].
     pub token_url: String,
     /// The `scope` parameter of the request.
     pub scope: Option<String>,
@@ -64,6 +64,27 @@ pub struct OAuth {
     pub ca: Option<String>,
     /// SASL extensions, which are sent to the brokers with the token.
     pub extensions: BTreeMap<String, String>,
+}
+
+impl OAuth {
+    const AWS_IAM_SCHEME: &str = "aws-msk-iam://";
+
+    /// The `token_url` with which the client signs its own tokens for Amazon MSK in `region`. The user name and the
+    /// password are then an access key, or empty for the pod's identity.
+    pub fn aws_iam_url(region: &str) -> String {
+        format!("{}{region}", Self::AWS_IAM_SCHEME)
+    }
+
+    /// The region, if `token_url` is an [`Self::aws_iam_url`].
+    pub fn aws_region(token_url: &str) -> Option<&str> {
+        token_url.strip_prefix(Self::AWS_IAM_SCHEME)
+    }
+}
+
+/// The URL of the AWS Security Token Service in a region.
+pub fn sts_endpoint(region: &str) -> String {
+    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    format!("https://sts.{region}.{domain}")
 }
 
 /// A SASL mechanism.

@@ -27,7 +27,9 @@ mod native;
 pub use allocator::{prepare_heap, share_heap, trim_heap_periodically};
 #[doc(hidden)]
 pub use compat::in_root::*;
-pub use connection::{ClientCertificate, Connection, Mechanism, OAuth, ProducerSettings, Sasl, Tls};
+pub use connection::{
+    ClientCertificate, Connection, Mechanism, OAuth, ProducerSettings, Sasl, Tls, sts_endpoint,
+};
 #[doc(hidden)]
 pub use native::{MappedFile, Mapping};
 

@@ -1,5 +1,7 @@
 //! SASL OAUTHBEARER for librdkafka clients. Its own OIDC support needs libcurl, so Decree fetches the tokens.
 
+mod aws_iam;
+mod http;
 pub(crate) mod token;
 
 use std::sync::{Arc, Weak};
@@ -37,11 +39,13 @@ async fn supply_tokens<T: Send + Sync + 'static, C: ClientContext + 'static>(
     client_of: fn(&T) -> &Client<C>,
 ) {
     let extensions = sasl.oauth.as_ref().map(|oauth| oauth.extensions.clone()).unwrap_or_default();
+    // With a pod's AWS identity there is no user name.
+    let principal = if sasl.username.is_empty() { "decree" } else { &sasl.username };
     while owner.strong_count() > 0 {
         let token = token::get(&sasl).await;
         let Some(alive) = owner.upgrade() else { return };
         let supplied = token.and_then(|token| {
-            native::set_token(client_of(&alive), &token.value, token.expires, &sasl.username, &extensions)?;
+            native::set_token(client_of(&alive), &token.value, token.expires, principal, &extensions)?;
             Ok(token.refresh)
         });
         if let Err(reason) = &supplied {

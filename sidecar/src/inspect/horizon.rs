@@ -11,7 +11,9 @@ pub(super) fn note(scan: &Scan<'_>) -> Option<String> {
     let start = scan.facts.positions.start;
     let advice = match &scan.facts.reach {
         Reach::Unreadable(why) => {
-            return Some(format!("The log before position {start} is in S3, and cannot be read now: {why}."));
+            return Some(format!(
+                "The log before position {start} is in the bucket, and cannot be read now: {why}."
+            ));
         }
         Reach::Export => "The export has no earlier entries. One taken with `--since` may have them.",
         Reach::Snapshots => {

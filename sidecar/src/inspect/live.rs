@@ -118,7 +118,7 @@ impl LiveAgent {
                 Reach::Retention
             }
             Ok(Err(error)) => Reach::Unreadable(error.to_string()),
-            Err(_) => Reach::Unreadable(format!("S3 did not respond within {ARCHIVE_TIMEOUT:?}")),
+            Err(_) => Reach::Unreadable(format!("the bucket did not respond within {ARCHIVE_TIMEOUT:?}")),
         }
     }
 

@@ -1,6 +1,7 @@
-//! A snapshot store in an S3 bucket.
+//! A snapshot store in a bucket: in S3, Azure Blob Storage or Google Cloud Storage.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,10 +9,8 @@ use bytes::Bytes;
 use decree_kafka::Tls;
 use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::position::EngineName;
-use decree_wire::shown::truncate;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as Key;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::fs::File;
@@ -25,14 +24,17 @@ use super::part::Part;
 use super::settings::Bucket;
 use super::store::{Files, Listing, Store};
 
+mod clients;
 mod conditional;
 mod endpoint;
 mod http;
 mod preconditions;
+mod refusal;
 pub(crate) mod workload_identity;
 
 use preconditions::Preconditions;
 pub(crate) use preconditions::Version;
+pub(crate) use refusal::cause;
 
 /// The size of one upload request. S3 allows 10,000 parts, so a file can have 78 GiB.
 const UPLOAD_BYTES: u64 = 8 << 20;
@@ -44,9 +46,9 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(180);
 /// The objects of one engine in a bucket.
 #[derive(Debug)]
 pub(crate) struct S3Store {
-    bucket: AmazonS3,
+    bucket: Arc<dyn ObjectStore>,
     root: Key,
-    /// `s3://BUCKET/PREFIX/NAMESPACE/ENGINE`, for messages.
+    /// Such as `s3://BUCKET/PREFIX/NAMESPACE/ENGINE`, for messages.
     url: String,
     preconditions: OnceCell<Preconditions>,
 }
@@ -59,35 +61,12 @@ impl S3Store {
         key: Option<&AccessKey>,
         tls: &Tls,
     ) -> Result<Self, Error> {
-        let mut builder = AmazonS3Builder::from_env()
-            .with_bucket_name(&s3.bucket)
-            .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig {
-                max_retries: 2,
-                retry_timeout: REQUEST_TIMEOUT,
-                ..RetryConfig::default()
-            });
-        if let Some(region) = &s3.region {
-            builder = builder.with_region(region);
-        }
-        if let Some(endpoint) = &s3.endpoint {
-            builder = builder.with_endpoint(endpoint.trim_end_matches('/'));
-        }
-        if let Some(AccessKey { id, secret, session_token }) = key {
-            builder = builder.with_access_key_id(id).with_secret_access_key(secret);
-            if let Some(token) = session_token {
-                builder = builder.with_token(token);
-            }
-        }
-        let endpoint = s3.endpoint.as_ref().and_then(|endpoint| endpoint.parse::<::http::Uri>().ok());
-        let host = endpoint.and_then(|endpoint| endpoint.host().map(str::to_owned));
-        let builder = endpoint::without_bucket(builder, &s3.bucket)
-            .with_http_connector(http::Connector { host, tls: tls.clone() });
+        let retry = RetryConfig { max_retries: 2, retry_timeout: REQUEST_TIMEOUT, ..RetryConfig::default() };
         let folders = s3.prefix.split('/').chain([engine.namespace.as_str(), &engine.name]);
         let root = folders.filter(|folder| !folder.is_empty()).collect::<Vec<_>>().join("/");
-        let url = format!("s3://{}/{root}", s3.bucket);
+        let url = format!("{}{}/{root}", s3.provider().scheme(), s3.name());
         Ok(Self {
-            bucket: builder.build().map_err(Error::failed)?,
+            bucket: clients::build(s3, key, tls, retry)?,
             root: Key::parse(root).map_err(Error::failed)?,
             url,
             preconditions: OnceCell::new(),
@@ -118,7 +97,7 @@ impl S3Store {
     pub(crate) async fn read_versioned(&self, name: &str) -> Result<Option<(Bytes, Version)>, Error> {
         let read = async {
             let found = self.bucket.get(&self.key(name)).await?;
-            let version = Version(found.meta.e_tag.clone());
+            let version = Version { e_tag: found.meta.e_tag.clone(), generation: found.meta.version.clone() };
             Ok((found.bytes().await?, version))
         };
         match self.call(name, REQUEST_TIMEOUT, read).await {
@@ -139,13 +118,9 @@ impl S3Store {
     ) -> Result<T, Error> {
         let why = match timeout(limit, Box::pin(request)).await {
             Ok(Ok(value)) => return Ok(value),
-            Ok(Err(error)) if is_archived(&error) => return Err(Error::Archived(name.to_owned())),
-            Ok(Err(error)) => match (&error, cause(&error)) {
-                (object_store::Error::NotFound { .. }, why) if why != "NoSuchBucket" => {
-                    return Err(Error::Missing(name.to_owned()));
-                }
-                (_, why) => why,
-            },
+            Ok(Err(error)) if refusal::is_archived(&error) => return Err(Error::Archived(name.to_owned())),
+            Ok(Err(error)) if refusal::is_missing(&error) => return Err(Error::Missing(name.to_owned())),
+            Ok(Err(error)) => cause(&error),
             Err(_) => format!("no response within {limit:?}"),
         };
         Err(Error::Unavailable(format!("{}: {why}", self.url)))
@@ -164,23 +139,6 @@ impl S3Store {
         }
         self.call(name, UPLOAD_TIMEOUT, upload.complete()).await.map(drop)
     }
-}
-
-/// S3's error code, or else the root cause. The full message has timings and request IDs, and each change to it
-/// would cause a status write.
-pub(crate) fn cause(error: &object_store::Error) -> String {
-    let text = error.to_string();
-    if let Some((code, _)) = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
-        return truncate(code).to_string();
-    }
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    causes.last().map(ToString::to_string).unwrap_or_default().chars().take(300).collect()
-}
-
-/// Whether S3 or Azure refused a read because of the object's storage class.
-fn is_archived(error: &object_store::Error) -> bool {
-    let text = error.to_string();
-    ["<Code>InvalidObjectState</Code>", "<Code>BlobArchived</Code>"].iter().any(|code| text.contains(code))
 }
 
 async fn read_chunk(file: &mut File) -> Result<Vec<u8>, Error> {

@@ -90,7 +90,7 @@ impl Snapshots {
                 tracing::warn!(%error, "cannot mark a rejected snapshot");
             }
             if listed && let Err(error) = self.move_local_to_s3().await {
-                tracing::warn!(%error, "cannot move the snapshots from the volume to S3");
+                tracing::warn!(%error, "cannot move the snapshots from the volume to the bucket");
             }
             let is_moved = Box::pin(self.leave_previous_buckets()).await;
             let pause = if listed && is_moved { REFRESH_INTERVAL } else { REFRESH_RETRY_DELAY };

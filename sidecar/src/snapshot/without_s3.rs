@@ -23,11 +23,11 @@ pub(crate) struct S3Store(Infallible);
 
 impl S3Store {
     pub(crate) fn new(_: &S3, _: &EngineName, _: Option<&AccessKey>, _: &Tls) -> Result<Self, Error> {
-        Err(Error::Failed(left_out("S3")))
+        Err(Error::Failed(left_out("a bucket")))
     }
 
     pub(crate) async fn stream_object(_: &Bucket) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
-        Err(Error::Failed(left_out("S3")))
+        Err(Error::Failed(left_out("a bucket")))
     }
 
     pub(crate) fn url(&self) -> &str {

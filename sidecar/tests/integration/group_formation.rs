@@ -1,6 +1,7 @@
 //! Operator-driven group formation. A group is initialized once, then grown and repaired one step at a time,
 //! and only the operator's certificate is authorized to do so.
 mod archive;
+mod buckets;
 mod conflict;
 mod damage;
 mod issued_certificates;
@@ -56,12 +57,19 @@ impl Formation {
 
     /// A ready group of one member that archives its log on `server`. `configure` runs while the member is stopped.
     fn archiving(server: &S3Server, configure: impl FnOnce(&member::Member)) -> Self {
+        Self::of_one(|only| {
+            server.configure(only);
+            configure(only);
+        })
+    }
+
+    /// A ready group of one member, whose log allows snapshots. `configure` runs while the member is stopped.
+    fn of_one(configure: impl FnOnce(&mut member::Member)) -> Self {
         let mut group = Self::new(1);
         group.members.kill();
         // An only voter is never removed, so its shutdown takes nearly the whole grace period.
         group.members.all[0].environment.push((decree_wire::pod::env::GRACE, "10".into()));
-        server.configure(&group.members.all[0]);
-        configure(&group.members.all[0]);
+        configure(&mut group.members.all[0]);
         group.members.start();
         assert_eq!(group.initialize(0, &group.genesis(0, "one")).0, 200);
         group.leader(&[0]);

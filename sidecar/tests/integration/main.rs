@@ -1,8 +1,9 @@
 //! Integration tests of the sidecar, in one binary to save link time.
 //!
 //! An ignored test is slow, needs Kafka (`DECREE_KAFKA` names the bootstrap servers), needs Pulsar (`DECREE_PULSAR`
-//! names its jars) or, if its name starts with `child_`, is the body of a child process. Its parent test runs this
-//! binary again with the child's full name, so update that name when you move one.
+//! names its jars), needs a bucket's server (see `support::buckets`) or, if its name starts with `child_`,
+//! is the body of a child process. Its parent test runs this binary again with the child's full name, so update
+//! that name when you move one.
 
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
@@ -25,6 +26,7 @@ mod kafka_replica;
 mod lag;
 mod log_memory;
 mod malformed_records;
+mod msk;
 mod overload;
 mod peers;
 mod process;

@@ -15,11 +15,11 @@ use super::features::Upstream;
 use super::local_api::LocalApi;
 use super::proxy_extensions::ProxyExtensions;
 use super::skips::UnaffectedClasses;
-use super::snapshots::S3;
+use super::snapshots::{Provider, S3};
 use super::{ACCESS_LEVEL, Document, Error, Tls, enrich};
 use crate::position::Position;
 use crate::rollout::{Rollout, StateSharing};
-use crate::settings::{CLASSES_LEVEL, EVENT_CONTROLS_LEVEL, IMPORT_LEVEL};
+use crate::settings::{CLASSES_LEVEL, CLOUDS_LEVEL, EVENT_CONTROLS_LEVEL, IMPORT_LEVEL};
 use crate::subscription::{Webhook, path_error};
 
 /// The additional keys.
@@ -145,7 +145,7 @@ pub struct Import {
     /// never change afterward.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_position: Option<Position>,
-    /// The export in S3, whose key is [`S3::prefix`]. Without it, a client sends the export.
+    /// The export in a bucket, whose key is [`S3::prefix`]. Without it, a client sends the export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
     /// When the engine was created, in Unix milliseconds. A group refuses a proposals topic that begins earlier.
@@ -249,12 +249,14 @@ impl Extensions {
             #[serde(flatten)]
             extensions: &'a Extensions,
         }
-        let document = &Document { level: document.level.max(self.level()), ..document.clone() };
+        let document = &Document { level: document.level.max(self.level(document)), ..document.clone() };
         serde_json::to_vec(&Combined { document, extensions: self })
     }
 
     /// The level of a sidecar that does not ignore any key that it must not ignore.
-    fn level(&self) -> u32 {
+    fn level(&self, document: &Document) -> u32 {
+        let current = document.features.snapshots.iter().flat_map(|snapshots| &snapshots.s3);
+        let is_outside_s3 = current.chain(self.buckets()).any(|bucket| bucket.provider() != Provider::S3);
         let enriches = self.proxies.values().any(ProxyExtensions::enriches);
         let needed = [
             self.webhooks.values().any(|webhook| webhook.structured).then_some(EVENT_CONTROLS_LEVEL),
@@ -264,17 +266,21 @@ impl Extensions {
             enriches.then_some(enrich::LEVEL),
             self.proxies.values().any(|proxy| proxy.jwt.is_some()).then_some(ACCESS_LEVEL),
             (!self.upstream_egress.is_empty()).then_some(egress::LEVEL),
+            is_outside_s3.then_some(CLOUDS_LEVEL),
         ];
         needed.into_iter().flatten().max().unwrap_or(0)
     }
 
+    fn buckets(&self) -> impl Iterator<Item = &S3> {
+        self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3))
+    }
+
     /// Returns the names of all files that these keys reference.
     pub fn files(&self) -> impl Iterator<Item = &String> {
-        let buckets = self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3));
         let keys = self.upstream_egress.values().filter_map(Egress::access_key);
         let secrets = self.webhooks.values().flat_map(|webhook| &webhook.signing_secret);
         let issuers = self.proxies.values().filter_map(|proxy| proxy.jwt.as_ref()?.tls.as_ref());
-        buckets
+        self.buckets()
             .flat_map(S3::files)
             .chain(issuers.flat_map(Tls::files))
             .chain(self.upstream_headers.values())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
-use super::snapshots::{S3, Snapshots, Source};
+use super::snapshots::{Provider, S3, Snapshots, Source};
 use super::tls::Tls;
 use crate::crdt;
 
@@ -334,24 +334,36 @@ impl ValidationErrors {
                 self.require(valid, &field, "must be a path that begins with /");
             }
         }
-        let Some(S3 { endpoint, region, bucket, prefix, tls, .. }) = s3 else { return };
+        if let Some(bucket) = s3 {
+            self.bucket(bucket);
+        }
+    }
+
+    fn bucket(&mut self, bucket: &S3) {
+        let S3 { endpoint, region, prefix, tls, .. } = bucket;
+        let provider = bucket.provider();
+        let field = |rest: &str| format!("snapshots.{}.{rest}", provider.field());
         if let Some(endpoint) = endpoint {
-            self.url("snapshots.s3.endpoint", endpoint, "http", tls.as_ref());
+            self.url(&field("endpoint"), endpoint, "http", tls.as_ref());
         }
         let is_name = |name: &str| {
             let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
             name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.bytes().all(allowed)
         };
-        self.require(
-            is_name(bucket),
-            "snapshots.s3.bucket",
-            "must be a bucket name, without s3:// or a path",
-        );
+        if provider == Provider::Azure {
+            let (account, container) = bucket.name().split_once('/').unwrap_or((bucket.name(), ""));
+            let is_account = is_name(account) && account.bytes().all(|byte| byte.is_ascii_alphanumeric());
+            self.require(is_account, &field("account"), "must be a storage account's name");
+            self.require(is_name(container), &field("container"), "must be a container name, without a path");
+        } else {
+            let requirement = format!("must be a bucket name, without {} or a path", provider.scheme());
+            self.require(is_name(bucket.name()), &field("bucket"), &requirement);
+        }
         let named = region.as_deref().is_none_or(is_name);
-        self.require(named, "snapshots.s3.region", "must be a region name, such as eu-west-1");
+        self.require(named, &field("region"), "must be a region name, such as eu-west-1");
         let plain =
             !prefix.contains(char::is_control) && prefix.split('/').all(|part| !matches!(part, "." | ".."));
-        self.require(plain, "snapshots.s3.prefix", "must not contain control characters or dot segments");
+        self.require(plain, &field("prefix"), "must not contain control characters or dot segments");
     }
 
     fn upstream(&mut self, Upstream { name, url, timeout_ms, breaker, tls }: &Upstream) {

@@ -61,14 +61,31 @@ impl Snapshots {
 }
 
 impl S3 {
+    /// Who stores the bucket.
+    #[must_use]
+    pub fn provider(&self) -> Provider {
+        let mut others = [Provider::Azure, Provider::Gcs].into_iter();
+        others.find(|provider| self.bucket.starts_with(provider.scheme())).unwrap_or_default()
+    }
+
+    /// The bucket's name without a scheme. In Azure, `ACCOUNT/CONTAINER`.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self.provider() {
+            Provider::S3 => &self.bucket,
+            other => &self.bucket[other.scheme().len()..],
+        }
+    }
+
     /// Names the server, the bucket and the prefix.
     #[must_use]
     pub fn location(&self) -> String {
-        let folders = std::iter::once(self.bucket.as_str()).chain(self.prefix.split('/'));
+        let scheme = self.provider().scheme();
+        let folders = std::iter::once(self.name()).chain(self.prefix.split('/'));
         let path = folders.filter(|folder| !folder.is_empty()).collect::<Vec<_>>().join("/");
         match &self.endpoint {
-            Some(endpoint) => format!("s3://{path} at {}", endpoint.trim_end_matches('/')),
-            None => format!("s3://{path}"),
+            Some(endpoint) => format!("{scheme}{path} at {}", endpoint.trim_end_matches('/')),
+            None => format!("{scheme}{path}"),
         }
     }
 
@@ -78,17 +95,84 @@ impl S3 {
     }
 }
 
-/// An S3 bucket.
+/// A provider of buckets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Provider {
+    /// Amazon S3, or a compatible server.
+    #[default]
+    S3,
+    /// Azure Blob Storage.
+    Azure,
+    /// Google Cloud Storage.
+    Gcs,
+}
+
+impl Provider {
+    /// Every provider.
+    pub const ALL: &[Self] = &[Self::S3, Self::Azure, Self::Gcs];
+
+    /// The provider's field in `spec.snapshots` and `spec.import`.
+    #[must_use]
+    pub fn field(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Azure => "azure",
+            Self::Gcs => "gcs",
+        }
+    }
+
+    /// How the URL of a bucket begins.
+    #[must_use]
+    pub fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3://",
+            Self::Azure => "az://",
+            Self::Gcs => "gs://",
+        }
+    }
+
+    /// The value of [`S3::bucket`] for the bucket `name`.
+    #[must_use]
+    pub fn qualify(self, name: &str) -> String {
+        if self == Self::S3 { name.to_owned() } else { format!("{}{name}", self.scheme()) }
+    }
+
+    /// The kinds of [`credential`] that the provider takes, in the order of preference. S3 takes a pair of keys instead.
+    #[must_use]
+    pub fn credentials(self) -> &'static [&'static str] {
+        match self {
+            Self::S3 => &[],
+            Self::Azure => &[credential::AZURE_ACCOUNT_KEY, credential::AZURE_SAS_TOKEN],
+            Self::Gcs => &[credential::GCS_SERVICE_ACCOUNT_KEY],
+        }
+    }
+}
+
+/// The kinds of credentials outside S3. Each is both a key of the user's Secret and an [`AccessKey::id`].
+pub mod credential {
+    /// A shared key of the storage account.
+    pub const AZURE_ACCOUNT_KEY: &str = "AZURE_STORAGE_ACCOUNT_KEY";
+    /// A shared access signature.
+    pub const AZURE_SAS_TOKEN: &str = "AZURE_STORAGE_SAS_TOKEN";
+    /// The JSON key of a service account.
+    pub const GCS_SERVICE_ACCOUNT_KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
+}
+
+/// A bucket at any [`Provider`].
+///
+/// All providers share this one place in the configuration. So no reader, however old, takes an engine with a bucket
+/// for one without.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct S3 {
-    /// The URL of an S3-compatible server. Defaults to AWS.
+    /// The server's URL. Defaults to the provider's.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub endpoint: Option<String>,
-    /// The region. Defaults to `AWS_REGION`, or else `us-east-1`.
+    /// The region in S3. Defaults to `AWS_REGION`, or else `us-east-1`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub region: Option<String>,
-    /// The bucket's name.
+    /// The bucket's name in S3, or else `az://ACCOUNT/CONTAINER` or `gs://BUCKET`.
     pub bucket: String,
     /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`.
     #[serde(skip_serializing_if = "String::is_empty", default)]
@@ -101,13 +185,13 @@ pub struct S3 {
     pub tls: Option<Tls>,
 }
 
-/// The JSON content of an S3 access key file.
+/// The JSON content of a bucket's access key file.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessKey {
-    /// The access key ID.
+    /// The access key ID. Outside S3, the kind of [`credential`].
     pub id: String,
-    /// The secret access key.
+    /// The secret access key. Outside S3, the credential.
     pub secret: String,
     /// The session token of temporary credentials.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -123,19 +123,13 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results
         let needs_kubernetes = tests(&binaries).iter().any(|test| test.stage.needs_kubernetes());
         fetch_parts(&cluster, progress, selected, needs_kubernetes)?;
     }
+    let environment = bucket_servers(cluster.parts(), progress, selected)?;
     let on_newest: Vec<Binary> =
         binaries.iter_mut().map(|binary| binary.take(|test| test.is_on_newest)).collect();
     let long: Vec<Binary> =
         binaries.iter_mut().map(|binary| binary.take(|test| test.name.starts_with(shard::DAY))).collect();
     let nextest = &Nextest::prepare(&cluster, progress)?;
-    let runner = Runner {
-        cluster: &cluster,
-        nextest,
-        binaries: &binaries,
-        environment: Vec::new(),
-        progress,
-        results,
-    };
+    let runner = Runner { cluster: &cluster, nextest, binaries: &binaries, environment, progress, results };
     let is_temporary = arguments.bed.is_none();
     let result = run_stages(&runner, is_temporary, selection.full && selection.filter.is_none());
     // On one cluster, so that no other test affects their times.
@@ -149,6 +143,23 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results
     let runner = Runner { cluster: &newest, binaries: &on_newest, ..runner };
     let on_newest = run_stages(&runner, is_temporary, false).context("on the newest Kubernetes");
     all([result, on_newest])
+}
+
+/// Installs the servers that the selected tests of buckets run, and returns the variables that name them.
+fn bucket_servers(
+    parts: &Parts,
+    progress: &Progress,
+    selected: impl Fn(&str) -> bool + Copy,
+) -> Result<Vec<(&'static str, String)>> {
+    let mut variables = Vec::new();
+    if ["group_formation::buckets::s3_", "group_formation::buckets::gcs_"].into_iter().any(selected) {
+        parts.ensure_seaweedfs(progress)?;
+        variables.push(("DECREE_SEAWEEDFS", parts.seaweedfs.join("weed").display().to_string()));
+    }
+    if selected("group_formation::buckets::azure_") {
+        variables.push(("DECREE_AZURITE", parts.ensure_azurite(progress)?.display().to_string()));
+    }
+    Ok(variables)
 }
 
 /// Runs the selected tests, on a test cluster if they need one. `may_split` allows a second temporary cluster.
@@ -241,6 +252,9 @@ fn fetch_parts(
     install::prepare(cluster, progress)?;
     if selected("installation::images::") {
         install::build_with_podman(cluster, progress)?;
+    }
+    if selected("guarantees::snapshots::azure::") {
+        cluster.parts().ensure_azurite(progress)?;
     }
     if selected("serial::triage::") {
         cluster.parts().ensure_triage(progress)?;

@@ -1,6 +1,7 @@
 //! Each kind of snapshot restores the same state as a full replay, on both backends, from a real S3 server.
 
 mod added_class;
+mod azure;
 mod faults;
 mod fixture;
 mod kept_copy;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use decree_sidecar::backup::{self, Summary};
+use decree_wire::document::snapshots::Provider;
 use decree_wire::position::EngineName;
 
 use crate::util::signals::signaled;
@@ -77,7 +78,10 @@ async fn produce(
         Source::Bucket(name, mut s3) => {
             let namespace = target.namespace().context("--bucket needs the engine's namespace. Pass -n.")?;
             let engine = EngineName { namespace: namespace.to_owned(), name };
-            let access = aws::configure(&mut s3)?;
+            let access = match s3.provider() {
+                Provider::S3 => aws::configure(&mut s3)?,
+                _ => backup::BucketAccess::default(),
+            };
             Ok(Box::pin(backup::export_from_bucket_with(&s3, access, &engine, request, scratch, out)).await?)
         }
         Source::StateDir(root) => Box::pin(state_dir::export(&root, request, scratch, out)).await,

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use decree_crds::engine::additions::KafkaAdditions;
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine, labels};
-use decree_operator::model::credentials::{self, Data, Secrets};
-use decree_operator::model::feature_files;
+use decree_operator::model::credentials::{Data, Secrets};
 use decree_operator::model::generator::may_route;
+use decree_operator::model::secrets;
 use decree_operator::model::spellings::compares_files;
 use decree_wire::hook::DEFAULT_GENERATOR;
 use k8s_openapi::api::core::v1::Secret;
@@ -197,8 +198,7 @@ impl LocalSpec {
 
     /// The files that the sidecar configuration references, made from Secrets.
     pub(super) fn files(&self) -> Result<Data> {
-        let mut resolved = credentials::resolve(&self.engine.spec, &self.secrets);
-        feature_files::resolve(&self.engine.spec, &self.secrets, &mut resolved);
+        let resolved = secrets::resolve(&self.engine, &self.secrets);
         match resolved.problems.first() {
             Some(problem) => bail!("{}", problem.message),
             None => Ok(resolved.files),
@@ -255,6 +255,9 @@ fn ensure_reads_can_be_compared(agents: &[Agent], classes: &[LocalClass]) -> Res
 
 /// Removes what needs a broker or a class that does not run, and what could touch a cluster's data.
 fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
+    let mut additions = engine.spec_additions();
+    additions.kafka = KafkaAdditions::default();
+    engine.set_spec_additions(&additions);
     let spec = &mut engine.spec;
     if spec.kafka.take().is_some() {
         notices.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
@@ -362,8 +365,7 @@ fn find_secret<'a>(objects: &'a [Object], name: &str) -> Option<&'a Object> {
 
 /// Adds the Secrets that the engine references, unless the flags have provided them.
 fn read_secrets(engine: &DecisionEngine, objects: &[Object], secrets: &mut Secrets) -> Result<()> {
-    for name in credentials::names(&engine.spec).into_iter().chain(feature_files::secret_names(&engine.spec))
-    {
+    for name in secrets::names(engine) {
         if secrets.contains_key(&name) {
             continue;
         }

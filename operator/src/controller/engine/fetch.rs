@@ -17,8 +17,8 @@ use crate::controller::api;
 use crate::controller::cache::sidecar_configs;
 use crate::controller::context::Context;
 use crate::kubernetes::{client, evictor};
-use crate::model::credentials::{self, Credentials};
-use crate::model::{feature_files, local_api, pulsar};
+use crate::model::credentials::Credentials;
+use crate::model::{local_api, pulsar, secrets};
 use crate::resources::{self, revoked};
 
 /// A failure to fetch an engine's state.
@@ -105,18 +105,17 @@ async fn secret_and_pods(
 /// Resolves the Secrets that the spec references. Set `refresh` to bypass the cache.
 async fn credentials(
     name: &EngineName,
-    DecisionEngine { spec, .. }: &DecisionEngine,
+    object: &DecisionEngine,
     refresh: bool,
     context: &Context,
 ) -> Result<Credentials, kube::Error> {
-    let mut referenced = credentials::names(spec);
-    referenced.extend(feature_files::secret_names(spec));
+    let spec = &object.spec;
+    let mut referenced = secrets::names(object);
     referenced.extend(spec.pulsar.iter().flat_map(pulsar::secret_names));
     let api_secret = labels::api_secret(&name.name);
     referenced.extend(spec.restrict_local_api.then(|| api_secret.clone()));
     let secrets = context.secrets.get(&context.client, &name.namespace, referenced, refresh).await?;
-    let mut credentials = credentials::resolve(spec, &secrets);
-    feature_files::resolve(spec, &secrets, &mut credentials);
+    let mut credentials = secrets::resolve(object, &secrets);
     if let Some(spec) = &spec.pulsar {
         pulsar::resolve(spec, &secrets, &mut credentials);
     }

@@ -18,7 +18,7 @@ use crate::backend::kafka::topics::client::UNREACHABLE_FOR;
 use crate::controller::conditions::Conditions;
 use crate::controller::context::Context;
 use crate::controller::events::EventType::{Normal, Warning};
-use crate::model::credentials;
+use crate::model::{aws_iam, credentials};
 
 /// How long topic deletion is retried. After that the topics are left behind, so that a namespace can always
 /// terminate.
@@ -221,11 +221,12 @@ async fn delete(
     id: &str,
     context: &Context,
 ) -> Result<(), topics::Error> {
-    let names = credentials::names(&object.spec);
+    let spec = aws_iam::spec(object);
+    let names = credentials::names(&spec);
     let secrets = context.secrets.get(&context.client, &name.namespace, names, false).await;
     let secrets = secrets
         .map_err(|error| topics::Error::Failed(format!("failed to read the Kafka credentials: {error}")))?;
-    let cluster = match credentials::resolve(&object.spec, &secrets).operator {
+    let cluster = match credentials::resolve(&spec, &secrets).operator {
         None => return Ok(()),
         Some(Ok(connection)) => context.clusters.at(&connection)?,
         // In a terminating namespace the Secrets may be deleted before the engine. Fall back to the cached

@@ -25,7 +25,7 @@ rows! {
         "A sidecar overlaps fewer commands than `concurrency`, because its memory or open file limit is too low."
         "Raise that limit and restart the pod, or lower `concurrency`.";
     ConditionalWritesUnsupported [Relayed, Warning]
-        "The S3 server does not enforce conditional writes, so the log cannot be sealed."
+        "The bucket's server does not enforce conditional writes, so the log cannot be sealed."
         "To scale to zero, use another server or persistent volumes.";
     CredentialsDropped [Relayed, Warning]
         "The application denied a request whose credentials the sidecar had removed."

@@ -4,7 +4,7 @@ use super::row::rows;
 
 rows! {
     ArchiveStalled [Relayed]
-        "The leader cannot update the log's copy in S3."
+        "The leader cannot update the log's copy in the bucket."
         "Restore the access to the bucket, and do not scale to zero meanwhile.";
     BelowVoters [Warning]
         "Fewer voters are healthy than `spec.voters`."
@@ -50,7 +50,7 @@ rows! {
         "Put it and `agents[].snapshot` back.";
     SnapshotStoreUnavailable [Relayed]
         "The agents cannot read or write the snapshots."
-        "Check `spec.snapshots.s3` and its credentials, and restart no pod meanwhile.";
+        "Check the bucket in `spec.snapshots` and its credentials, and restart no pod meanwhile.";
     StaleDisk [Relayed]
         "A member lacks entries that it acknowledged, so it neither serves nor votes."
         "Keep the other members running, so that it can rejoin.";

@@ -101,7 +101,7 @@ rows! {
         "Use another name, or follow the message.";
     ImportFailed [Relayed, StopsBacktest]
         "An agent cannot download or unpack the export."
-        "Correct `spec.import.s3` or the object, or enlarge the sidecar's volume.";
+        "Correct `spec.import` or the object, or enlarge the sidecar's volume.";
     IngestStalled [OnGroup]
         "The leader cannot read the proposals topic."
         "Check the brokers and the ACLs before the records expire.";

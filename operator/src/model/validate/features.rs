@@ -9,7 +9,7 @@ use decree_wire::document::features::{
     Breaker, ConflictFree, Counter, Events, Features, Otlp, OtlpProtocol, Quota, Ratio, Redis, Sentinel,
     Telemetry, Upstream,
 };
-use decree_wire::document::snapshots::{CompactRule, S3, Snapshots, Source};
+use decree_wire::document::snapshots::{CompactRule, Snapshots, Source};
 use decree_wire::settings::{Deliver, TotalsSettings};
 
 use super::class;
@@ -27,7 +27,7 @@ pub(super) fn features(object: &DecisionEngine, errors: &mut ValidationErrors) -
         upstreams: spec.upstreams.iter().map(upstream).collect(),
         telemetry: spec.telemetry.as_ref().map(telemetry),
         quota: spec.quota.as_ref().map(quota),
-        snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, &spec.agents)),
+        snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, object)),
         events: events(object),
     };
     for upstream in &spec.upstreams {
@@ -119,15 +119,9 @@ fn quota(spec: &quota::Quota) -> Quota {
     }
 }
 
-fn snapshots(spec: &snapshots::Snapshots, agents: &[Agent]) -> Snapshots {
-    let s3 = spec.s3.as_ref().map(|s3| S3 {
-        endpoint: s3.endpoint.clone(),
-        region: s3.region.clone(),
-        bucket: s3.bucket.clone(),
-        prefix: s3.prefix.clone().unwrap_or_default(),
-        access_key: s3.secret.as_ref().map(|_| feature_files::S3_ACCESS_KEY.into()),
-        tls: s3.tls.as_ref().map(|tls| Server::S3.tls_files(tls)),
-    });
+fn snapshots(spec: &snapshots::Snapshots, object: &DecisionEngine) -> Snapshots {
+    let s3 = object.bucket().map(|bucket| Server::Snapshots(bucket.provider).bucket(&bucket));
+    let agents = &object.spec.agents;
     Snapshots {
         every_commands: u64::try_from(spec.every_commands).unwrap_or(0),
         every_ms: milliseconds(spec.every),
@@ -240,7 +234,7 @@ quota: {commandsPerSecond: 500, bytesPerSecond: 5Mi}",
         let features = converted(WITH_SECRETS).unwrap();
         assert_eq!(found.files.keys().collect::<BTreeSet<_>>(), features.files().collect());
         assert_eq!(found.files[feature_files::REDIS_LOGIN], br#"{"username":"app","password":"p\"w"}"#);
-        assert_eq!(found.files[feature_files::S3_ACCESS_KEY], br#"{"id":"id","secret":"key"}"#);
+        assert_eq!(found.files["s3-access-key.json"], br#"{"id":"id","secret":"key"}"#);
 
         secrets.insert("sentinel".into(), None);
         let problems = resolved(&secrets).problems;

@@ -4,6 +4,7 @@ use decree_crds::engine::DecisionEngineSpec;
 use decree_wire::document::features::Features;
 use decree_wire::document::snapshots::{S3, Snapshots};
 
+use super::snapshots::check_buckets;
 use crate::model::conditions::ValidationErrors;
 use crate::model::extensions;
 
@@ -17,12 +18,14 @@ pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
         import.first_position.is_none_or(|first| (1..=MAX_FIRST_POSITION).contains(&first)),
         format!("spec.import.firstPosition must be from 1 to {MAX_FIRST_POSITION}"),
     );
+    check_buckets("spec.import", &import.objects(), errors);
     let Some(object) = extensions::import(spec).and_then(|import| import.s3) else { return };
-    errors.require(import.first_position.is_some(), "spec.import.s3 requires spec.import.firstPosition");
+    let field = format!("spec.import.{}", object.provider().field());
+    errors.require(import.first_position.is_some(), format!("{field} requires spec.import.firstPosition"));
     let key = &object.prefix;
     errors.require(
         !key.contains(char::is_control) && key.split('/').all(|segment| !matches!(segment, "" | "." | "..")),
-        "spec.import.s3.key must not contain control characters, or empty or dot segments",
+        format!("{field}.key must not contain control characters, or empty or dot segments"),
     );
     // The other fields follow the rules of the snapshots' bucket.
     let snapshots = Snapshots { s3: Some(S3 { prefix: String::new(), ..object }), ..Snapshots::default() };

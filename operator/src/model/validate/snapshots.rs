@@ -5,11 +5,13 @@ use std::time::Duration;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Agent;
+use decree_crds::engine::bucket::Bucket;
 use decree_wire::file_state::exclusion_error;
 use decree_wire::rollout::is_revision;
 
 use crate::model::conditions::ValidationErrors;
 use crate::model::extensions::milliseconds;
+use crate::model::feature_files::Server;
 
 /// The default of `maxLag` with snapshots. Without them a restart replays the whole log, so it is off.
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(5);
@@ -21,8 +23,9 @@ pub(super) fn check(object: &DecisionEngine, errors: &mut ValidationErrors) {
         let raft = spec.consensus_group.is_some();
         errors.require(
             raft || object.has_bucket(),
-            "spec.snapshots.s3 is required with the Kafka backend and the Pulsar backend",
+            "spec.snapshots.s3 is required with the Kafka backend and the Pulsar backend, or else azure or gcs",
         );
+        check_buckets("spec.snapshots", &object.buckets(), errors);
         errors.require(
             !(raft && snapshots.trim_log),
             "spec.snapshots.trimLog must not be set with spec.consensusGroup, because a Raft log is always \
@@ -36,6 +39,17 @@ pub(super) fn check(object: &DecisionEngine, errors: &mut ValidationErrors) {
     for agent in &spec.agents {
         check_class(agent, spec.snapshots.is_some(), errors);
         check_rollout(agent, errors);
+    }
+}
+
+/// Checks what the sidecar configuration can no longer show.
+pub(super) fn check_buckets(field: &str, buckets: &[Bucket], errors: &mut ValidationErrors) {
+    errors.require(buckets.len() <= 1, format!("{field} must have only one of s3, azure and gcs"));
+    for bucket in buckets {
+        errors.require(
+            Server::Snapshots(bucket.provider).bucket(bucket).provider() == bucket.provider,
+            format!("{field}.s3.bucket must be a bucket name; for another provider, set {field}.azure or {field}.gcs"),
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! Requests access tokens with the client credentials grant (RFC 6749, section 4.4), and caches them.
+//! Requests access tokens with the client credentials grant (RFC 6749, section 4.4) or signs them for Amazon
+//! MSK, and caches them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -6,26 +7,21 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use decree_tls::ProxyConnector;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, StatusCode};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use parking_lot::{Mutex, MutexGuard};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use serde_json::Value;
 
-use crate::connection::{OAuth, Sasl, Tls};
-use crate::tls;
+use super::aws_iam;
+use super::http::{self, ESCAPES};
+use crate::connection::{OAuth, Sasl};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-const MAX_RESPONSE_BYTES: usize = 256 << 10;
 /// The assumed lifetime of a token whose response states none, and the longest that is believed, in seconds.
 const DEFAULT_LIFETIME: u64 = 60;
 const MAX_LIFETIME: u64 = 24 * 60 * 60;
-const FORM_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// An access token. It has no `Debug`, so that it cannot be logged.
 #[derive(Clone)]
@@ -51,17 +47,29 @@ pub(crate) async fn get(sasl: &Sasl) -> Result<Token, String> {
         return Ok(token);
     }
     let oauth = sasl.oauth.as_ref().ok_or("no token endpoint is configured")?;
-    let response = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(request(sasl, oauth))).await;
-    let token = response
-        .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")))
-        .and_then(|(status, body)| parse(status, &body, SystemTime::now()))
-        .map_err(|reason| format!("token endpoint {}: {reason}", oauth.token_url))?;
+    let region = OAuth::aws_region(&oauth.token_url);
+    let fetch = async {
+        let now = SystemTime::now();
+        let Some(region) = region else {
+            let (status, body) = request(sasl, oauth).await?;
+            return parse(status, &body, SystemTime::now());
+        };
+        let value = aws_iam::token(sasl, region).await?;
+        // Early, because temporary credentials may expire before the token does.
+        Ok(Token { value, expires: now + aws_iam::LIFETIME, refresh: now + aws_iam::LIFETIME / 4 })
+    };
+    let fetched = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(fetch)).await;
+    let token = fetched.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
+    let token = token.map_err(|reason| match region {
+        Some(_) => format!("cannot get AWS credentials: {reason}"),
+        None => format!("token endpoint {}: {reason}", oauth.token_url),
+    })?;
     cache().insert(sasl.clone(), token.clone());
     Ok(token)
 }
 
 async fn request(sasl: &Sasl, oauth: &OAuth) -> Result<(StatusCode, Bytes), String> {
-    let escaped = |text: &str| utf8_percent_encode(text, FORM_ESCAPES).to_string();
+    let escaped = |text: &str| utf8_percent_encode(text, ESCAPES).to_string();
     let mut form = "grant_type=client_credentials".to_owned();
     for (name, value) in [("scope", &oauth.scope), ("audience", &oauth.audience)] {
         form.extend(value.iter().map(|value| format!("&{name}={}", escaped(value))));
@@ -73,24 +81,8 @@ async fn request(sasl: &Sasl, oauth: &OAuth) -> Result<(StatusCode, Bytes), Stri
         .header(ACCEPT, "application/json")
         .body(Full::<Bytes>::from(form))
         .map_err(|error| error.to_string())?;
-    let client = Client::builder(TokioExecutor::new());
-    let response = if request.uri().scheme_str() == Some("http") {
-        client.build_http().request(request).await
-    } else {
-        let trusted = Tls { ca: oauth.ca.clone(), client: None };
-        let config = tokio::task::spawn_blocking(move || tls::config(&trusted)).await;
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(config.map_err(|error| error.to_string())??);
-        let connector = connector.https_only().enable_http1().wrap_connector(ProxyConnector::from_env());
-        client.build(connector).request(request).await
-    };
-    let (head, body) = response.map_err(|error| root_cause(&error))?.into_parts();
-    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?;
-    Ok((head.status, body.to_bytes()))
-}
-
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
+    let response = http::send(request, oauth.ca.clone()).await?;
+    Ok((response.status(), response.into_body()))
 }
 
 fn parse(status: StatusCode, body: &[u8], now: SystemTime) -> Result<Token, String> {

@@ -102,12 +102,14 @@ impl Archiver {
             let result = self.step(leadership, may_seal(), &mut uploaded).await;
             let effect = match is_sealed {
                 true => {
-                    "The group was shut down, and accepts no writes until it has recorded in S3 that it runs again"
+                    "The group was shut down, and accepts no writes until it has recorded in the bucket that it runs again"
                 }
                 false => "Until it can, losing all members loses the commands since the last upload",
             };
-            let trouble =
-                result.as_ref().err().map(|error| format!("Cannot update the log in S3: {error}. {effect}."));
+            let trouble = result
+                .as_ref()
+                .err()
+                .map(|error| format!("Cannot update the log in the bucket: {error}. {effect}."));
             self.snapshots.report(reason::ARCHIVE_STALLED, trouble);
             if result.is_ok() {
                 backoff = BACKOFF.build();
@@ -138,7 +140,7 @@ impl Archiver {
         let warning = (!is_supported).then(|| {
             format!(
                 "The server of {} does not enforce conditional writes, so the log is never sealed. After all pods \
-                 have stopped, you must approve recovery from S3. Use another server, or persistent volumes.",
+                 have stopped, you must approve recovery from the bucket. Use another server, or persistent volumes.",
                 s3.url()
             )
         });

@@ -185,7 +185,7 @@ impl Compaction {
             tracing::warn!(
                 before = %bound,
                 "the sidecar's volume is nearly full, so this member purged entries that snapshots.retain needs; \
-                 give it a larger volume, shorten the period, or store the snapshots in S3"
+                 give it a larger volume, shorten the period, or store the snapshots in a bucket"
             );
             if is_local && let Err(error) = self.prune(&settings).await {
                 tracing::warn!(%error, "cannot delete the snapshots before the log's start");

@@ -1,4 +1,4 @@
-//! Exports from a Raft group's snapshots and log archive in S3.
+//! Exports from a Raft group's snapshots and log archive in a bucket.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -21,7 +21,7 @@ use crate::snapshot::catalog::Catalog;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::s3::S3Store;
 
-/// How to reach a bucket, beyond what the `AWS_*` variables say.
+/// How to reach a bucket, beyond what the provider's variables say.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct BucketAccess {
@@ -33,7 +33,8 @@ pub struct BucketAccess {
 
 /// Exports an engine on the Raft backend from its bucket alone, up to the last upload of its log.
 ///
-/// The credentials come from the `AWS_*` variables, and need only read access. Temporary files go to `scratch`.
+/// The credentials come from the provider's variables, such as `AWS_*`, and need only read access. Temporary files go
+/// to `scratch`.
 ///
 /// # Errors
 /// Fails if the bucket is unavailable, or lacks the history that `request` asks for.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use object_store::{ObjectStore, PutMode};
 
 use super::preconditions::{Preconditions, Version};
-use super::{REQUEST_TIMEOUT, S3Store};
+use super::{REQUEST_TIMEOUT, S3Store, refusal};
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::ARCHIVE_FOLDER;
 use crate::snapshot::store::Store;
@@ -56,7 +56,7 @@ impl S3Store {
     async fn probe(&self, name: &str) -> Result<Preconditions, Error> {
         self.write(name, "0".into()).await?;
         let (_, version) = self.read_versioned(name).await?.ok_or_else(|| Error::Missing(name.to_owned()))?;
-        if version.0.is_none() || self.put(name, "1".into(), PutMode::Create).await? {
+        if version.e_tag.is_none() || self.put(name, "1".into(), PutMode::Create).await? {
             return Ok(Preconditions::Unsupported);
         }
         for form in [Preconditions::Standard, Preconditions::Unquoted] {
@@ -80,5 +80,5 @@ impl S3Store {
 
 fn is_refusal(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::Precondition { .. } | object_store::Error::AlreadyExists { .. })
-        || ["NotImplemented", "InvalidArgument"].contains(&super::cause(error).as_str())
+        || matches!(refusal::code(error).as_deref(), Some("NotImplemented" | "InvalidArgument"))
 }

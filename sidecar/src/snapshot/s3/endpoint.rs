@@ -28,7 +28,7 @@ pub(super) fn without_bucket(mut builder: AmazonS3Builder, bucket: &str) -> Amaz
 /// Adds the cause if the server took a listing for a request for an object.
 pub(super) fn explain_listing_error(error: Error) -> Error {
     match error {
-        Error::Unavailable(why) if why.ends_with("NoSuchKey") => {
+        Error::Unavailable(why) if why.contains(": NoSuchKey") => {
             Error::Unavailable(format!("{why}; remove the bucket's name from the endpoint's host or path"))
         }
         other => other,
@@ -59,7 +59,7 @@ mod tests {
     fn a_listing_that_finds_no_key_names_the_endpoint() {
         let message =
             |code: &str| explain_listing_error(Error::Unavailable(format!("s3://a/b: {code}"))).to_string();
-        assert!(message("NoSuchKey").contains("endpoint's host or path"));
+        assert!(message("NoSuchKey (No such key)").contains("endpoint's host or path"));
         assert!(!message("AccessDenied").contains("host or path"));
     }
 }

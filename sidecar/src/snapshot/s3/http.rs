@@ -1,4 +1,4 @@
-//! The HTTP client through which `object_store` reaches S3 and the workload identity services.
+//! The HTTP client through which `object_store` reaches a bucket and the workload identity services.
 
 use std::io;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl HttpConnector for Connector {
     }
 }
 
-/// `object_store` creates one of these for S3 and one for its credentials, so each talks to one server.
+/// `object_store` creates one of these for the bucket and one for its credentials, so each talks to one server.
 #[derive(Debug)]
 struct Service {
     host: Option<String>,
@@ -48,11 +48,11 @@ struct Service {
 
 impl Service {
     fn open(&self, url: &Uri) -> Result<HttpsClient, String> {
-        let is_s3 = match &self.host {
+        let is_bucket = match &self.host {
             Some(host) => url.host().is_some_and(|url_host| url_host.eq_ignore_ascii_case(host)),
             None => url.scheme() == Some(&Scheme::HTTPS),
         };
-        if is_s3 {
+        if is_bucket {
             https::proxied_client(url, &self.tls)
         } else {
             https::proxied_client(url, &Tls::default())

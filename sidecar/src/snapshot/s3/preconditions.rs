@@ -2,9 +2,13 @@
 
 use object_store::{PutMode, UpdateVersion};
 
-/// The ETag of an object, for a conditional write.
+/// The version of an object, for a conditional write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Version(pub(super) Option<String>);
+pub(crate) struct Version {
+    pub(super) e_tag: Option<String>,
+    /// What Google Cloud Storage compares instead of the ETag.
+    pub(super) generation: Option<String>,
+}
 
 /// How a server treats `If-Match` and `If-None-Match`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,13 +22,13 @@ pub(super) enum Preconditions {
 
 impl Preconditions {
     pub(super) fn mode(self, version: Option<Version>) -> PutMode {
-        let update = |e_tag| PutMode::Update(UpdateVersion { e_tag, version: None });
+        let update = |e_tag, version| PutMode::Update(UpdateVersion { e_tag, version });
         match (self, version) {
             (Self::Unsupported, _) => PutMode::Overwrite,
             (_, None) => PutMode::Create,
-            (Self::Standard, Some(Version(e_tag))) => update(e_tag),
-            (Self::Unquoted, Some(Version(e_tag))) => {
-                update(e_tag.map(|e_tag| e_tag.trim_matches('"').to_owned()))
+            (Self::Standard, Some(Version { e_tag, generation })) => update(e_tag, generation),
+            (Self::Unquoted, Some(Version { e_tag, generation })) => {
+                update(e_tag.map(|e_tag| e_tag.trim_matches('"').to_owned()), generation)
             }
         }
     }

@@ -16,7 +16,7 @@ fn start(server: &S3Server) -> Formation {
 }
 
 /// Replaces the member with a new one, and returns what that finds in the archive.
-fn archived(group: &mut Formation) -> Archived {
+pub(super) fn archived(group: &mut Formation) -> Archived {
     group.members.all[0].kill();
     group.members.all[0].lose_disk();
     group.members.start();
@@ -26,7 +26,7 @@ fn archived(group: &mut Formation) -> Archived {
     })
 }
 
-fn shut_down(group: &mut Formation) {
+pub(super) fn shut_down(group: &mut Formation) {
     group.members.all[0].signal();
     until("the member exits", || group.members.all[0].has_exited());
 }

@@ -88,7 +88,10 @@ fn commands_that_were_purged_locally_are_explained_listed_and_streamed_from_the_
     only.commit("recent", "body");
     drop(server);
     let story = only.story("id-1");
-    assert!(story["incomplete"] == true && story["notes"].to_string().contains("is in S3"), "{story}");
+    assert!(
+        story["incomplete"] == true && story["notes"].to_string().contains("is in the bucket"),
+        "{story}"
+    );
     assert_eq!(only.call("GET", "/v1/inspect/commands", "").status, 200);
     assert_eq!(only.call("GET", "/v1/inspect/commands?from=0&oldestFirst=true", "").status, 503);
 }

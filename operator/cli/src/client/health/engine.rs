@@ -4,7 +4,7 @@ use anyhow::Result;
 use decree_crds::engine::status::Digests;
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_operator::model::reasons::{self, Group, Trait};
-use decree_operator::model::{credentials, feature_files, subscriptions};
+use decree_operator::model::{secrets, subscriptions};
 use decree_wire::heartbeat::reason::PACED;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -75,7 +75,7 @@ async fn missing_secrets(
 ) -> Result<Vec<Finding>> {
     let api = cluster.api::<Secret>(&subject.namespace);
     let mut missing = Vec::new();
-    for name in credentials::names(&engine.spec).union(&feature_files::secret_names(&engine.spec)) {
+    for name in &secrets::names(engine) {
         match cluster.call(api.get_metadata_opt(name)).await {
             // The operator's conditions cover this too.
             Err(error) if refusal_code(&error) == Some(403) => break,
@@ -98,7 +98,7 @@ fn scaled_to_zero(group: &ConsensusGroup) -> Option<Finding> {
         _ if recovery_offer(group).is_some() => return None,
         "NoLeader" => "The group resumes from its volumes.",
         "QuorumLost" => {
-            "The group resumes from S3 or its decisions topic if the first new pod finds the whole log there."
+            "The group resumes from its bucket or its decisions topic if the first new pod finds the whole log there."
         }
         _ => return None,
     };

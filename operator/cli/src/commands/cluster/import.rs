@@ -95,10 +95,12 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
                  spec:\n    import: {{}}"
             );
         };
-        ensure!(
-            import.s3.is_none(),
-            "engine {name} imports the object in spec.import.s3. Remove that field to upload a file instead."
-        );
+        if let Some(object) = import.object() {
+            let field = object.provider.field();
+            bail!(
+                "engine {name} imports the object in spec.import.{field}. Remove that field to upload a file instead."
+            );
+        }
         if let Some(conflict) =
             engine_conditions(&engine).iter().find(|condition| condition.reason == "ImportConflict")
         {

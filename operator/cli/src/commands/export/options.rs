@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ArgGroup;
 use decree_sidecar::backup::Point;
-use decree_wire::document::snapshots::S3;
+use decree_wire::document::snapshots::{Provider, S3};
 use http::{HeaderValue, Uri};
 
 use super::seed::Seed;
@@ -60,17 +60,18 @@ pub(crate) struct Options {
     /// Export from the state directory of a running or stopped `decree dev`
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the AWS_* variables or a
-    /// profile
+    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the provider's variables,
+    /// or an AWS profile
     ///
-    /// This is the bucket of the engine's `snapshots.s3`. Pass the engine's name and `-n` too. See
-    /// docs/reference/cli-usage.md#aws-settings.
-    #[arg(long, value_name = "s3://BUCKET[/PREFIX]", value_parser = bucket, conflicts_with_all = LOCAL_SOURCES)]
+    /// This is the bucket in the engine's `snapshots`: `s3://BUCKET`, `az://ACCOUNT/CONTAINER` or `gs://BUCKET`, followed
+    /// by any `/PREFIX`. Pass the engine's name and `-n` too. See docs/reference/cli-usage.md#aws-settings and
+    /// docs/how-to/buckets.md#export-from-a-bucket.
+    #[arg(long, value_name = "URL", value_parser = bucket, conflicts_with_all = LOCAL_SOURCES)]
     bucket: Option<S3>,
-    /// The URL of an S3-compatible server [default: $AWS_ENDPOINT_URL, the profile's, or Amazon S3]
+    /// The URL of the bucket's server [default: the provider's; for S3, first $AWS_ENDPOINT_URL or the profile's]
     #[arg(long, value_name = "URL", value_parser = endpoint, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
     endpoint: Option<String>,
-    /// The bucket's region [default: $AWS_REGION, the profile's, or us-east-1]
+    /// The S3 bucket's region [default: $AWS_REGION, the profile's, or us-east-1]
     #[arg(long, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
     region: Option<String>,
     /// Build the export from an application's files, for snapshot.volume
@@ -108,6 +109,8 @@ pub(super) enum Source {
 
 impl Options {
     pub(super) fn source(&self) -> Result<Source> {
+        let is_s3 = self.bucket.as_ref().is_none_or(|bucket| bucket.provider() == Provider::S3);
+        ensure!(is_s3 || self.region.is_none(), "--region applies only to a bucket in S3");
         let engine = self.engine.clone().map(|name| match self.bucket.clone() {
             Some(s3) => {
                 let endpoint = self.endpoint.clone();
@@ -129,12 +132,21 @@ fn start(text: &str) -> Result<Point, String> {
 }
 
 fn bucket(text: &str) -> Result<S3, &'static str> {
-    let path = text.strip_prefix("s3://").unwrap_or_default();
-    let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-    let is_name = !bucket.is_empty()
-        && bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    let s3 = S3 { bucket: bucket.to_owned(), prefix: prefix.trim_matches('/').to_owned(), ..S3::default() };
-    is_name.then_some(s3).ok_or("expected s3://BUCKET or s3://BUCKET/PREFIX")
+    const EXPECTED: &str =
+        "expected s3://BUCKET, az://ACCOUNT/CONTAINER or gs://BUCKET, followed by any /PREFIX";
+    let mut providers = Provider::ALL.iter();
+    let (provider, path) = providers
+        .find_map(|provider| Some((*provider, text.strip_prefix(provider.scheme())?)))
+        .ok_or(EXPECTED)?;
+    let segments: Vec<_> = path.split('/').collect();
+    let name_segments = if provider == Provider::Azure { 2 } else { 1 };
+    let (name, prefix) = segments.split_at_checked(name_segments).ok_or(EXPECTED)?;
+    let is_name = |name: &&str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+    };
+    let bucket = provider.qualify(&name.join("/"));
+    let prefix = prefix.join("/").trim_matches('/').to_owned();
+    name.iter().all(is_name).then_some(S3 { bucket, prefix, ..S3::default() }).ok_or(EXPECTED)
 }
 
 fn endpoint(text: &str) -> Result<String, &'static str> {
@@ -145,4 +157,25 @@ fn endpoint(text: &str) -> Result<String, &'static str> {
 fn content_type(text: &str) -> Result<String, &'static str> {
     let is_type = text.contains('/') && text.is_ascii() && HeaderValue::from_str(text).is_ok();
     is_type.then(|| text.to_owned()).ok_or("expected a media type, such as application/json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_url_names_the_provider_the_bucket_and_the_prefix() {
+        for (url, name, prefix) in [
+            ("s3://b", "b", ""),
+            ("s3://b/p/q/", "b", "p/q"),
+            ("gs://b/p", "gs://b", "p"),
+            ("az://account/container/p", "az://account/container", "p"),
+        ] {
+            let parsed = bucket(url).unwrap();
+            assert_eq!((parsed.bucket.as_str(), parsed.prefix.as_str()), (name, prefix));
+        }
+        for url in ["b", "s3://", "az://account", "az://account/", "gs://a b", "https://b"] {
+            assert!(bucket(url).is_err(), "{url}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use decree_crds::labels::READ_YOUR_WRITES;
+use decree_wire::document::snapshots::Provider;
 use serde_json::{Value, json};
 
 use super::application::Application;
@@ -79,7 +80,7 @@ pub(super) fn build(
 
 fn retention_note(snapshots: &Value) -> String {
     let period = format!("Decisions can be explained for {} (snapshots.retain)", text(&snapshots["retain"]));
-    if snapshots["s3"].is_object() {
+    if Provider::ALL.iter().any(|provider| snapshots[provider.field()].is_object()) {
         return format!("{period}.");
     }
     format!("{period}, if the log's volume holds that much. When it is nearly full, only the newest remain.")

@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use decree_crds::engine::agents::Agent;
-use decree_crds::{DecisionEngineSpec, labels};
+use decree_crds::{DecisionEngine, labels};
+use decree_wire::document::snapshots::Provider;
 use decree_wire::pod::port;
 use kube::ResourceExt;
 use serde_json::{Value, json};
@@ -22,6 +23,12 @@ use crate::manifest::workload::{is_service_of, items, pod_labels, pod_spec, targ
 const API_SERVER_PORTS: [i64; 2] = [443, 6443];
 /// Where EKS Pod Identity serves credentials.
 const POD_IDENTITY_AGENT: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 170, 23));
+/// Where GKE serves credentials. Without Dataplane V2, policies see the second address.
+const GKE_METADATA: [(IpAddr, i64); 2] = [
+    (IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)), 80),
+    (IpAddr::V4(Ipv4Addr::new(169, 254, 169, 252)), 988),
+];
+const ENTRA_URL: &str = "https://login.microsoftonline.com";
 
 const PEERS_BLOCKED: &str = "PeersBlocked";
 pub(super) const CLIENTS_BLOCKED: &str = "ClientsBlocked";
@@ -59,7 +66,7 @@ const TUNNEL: Purpose =
     Purpose { reason: PEERS_BLOCKED, consequence: "Istio's ambient mode cannot connect them" };
 /// The manifests do not show which kind of workload identity the pods have, so this may not be needed.
 const IDENTITY: Purpose =
-    Purpose { reason: UNVERIFIED, consequence: "the sidecar gets no S3 credentials from it" };
+    Purpose { reason: UNVERIFIED, consequence: "the sidecar gets no credentials from it" };
 
 fn connection(direction: Direction, peer: Peer, port: i64, name: &str, purpose: Purpose) -> Connection {
     Connection { direction, peer, ports: vec![port], peer_name: name.to_owned(), purpose }
@@ -114,11 +121,28 @@ pub(super) fn needed_by(agent: &Agent, scope: &Scope<'_>) -> Vec<Connection> {
         let keys = authorize.jwt.as_ref().and_then(|jwt| jwt.jwks_url.as_ref().or(jwt.issuer.as_ref()));
         all.extend(keys.or(authorize.url.as_ref()).and_then(|url| to_url(scope, url, "authorize", TOKENS)));
     }
-    let services = service_urls(&scope.engine.spec);
+    let services = service_urls(scope.engine);
     all.extend(services.iter().filter_map(|(field, url)| to_url(scope, url, field, SERVICE)));
-    let s3 = scope.engine.spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref());
-    if s3.is_some_and(|s3| s3.secret.is_none() && s3.endpoint.is_none()) {
+    all.extend(to_identity_services(scope));
+    all
+}
+
+/// Where a sidecar without a Secret may get its credentials for the bucket and for Amazon MSK.
+fn to_identity_services(scope: &Scope<'_>) -> Vec<Connection> {
+    let bucket = scope.engine.bucket().filter(|bucket| bucket.secret.is_none() && bucket.endpoint.is_none());
+    let provider = bucket.map(|bucket| bucket.provider);
+    let iam = scope.engine.spec_additions().kafka.aws_iam;
+    let mut all = Vec::new();
+    if provider == Some(Provider::S3) || iam.is_some_and(|iam| iam.secret.is_none()) {
         all.push(connection(Egress, Peer::Address(POD_IDENTITY_AGENT), 80, "EKS Pod Identity", IDENTITY));
+    }
+    if provider == Some(Provider::Azure) {
+        all.extend(to_url(scope, ENTRA_URL, "snapshots.azure", IDENTITY));
+    }
+    if provider == Some(Provider::Gcs) {
+        for (address, port) in GKE_METADATA {
+            all.push(connection(Egress, Peer::Address(address), port, "GKE's metadata server", IDENTITY));
+        }
     }
     all
 }
@@ -192,14 +216,21 @@ fn to_api_server(installation: &Installation) -> Vec<Connection> {
 }
 
 /// The field and the URL of each service that the sidecar calls for the whole engine.
-fn service_urls(spec: &DecisionEngineSpec) -> Vec<(&'static str, String)> {
+fn service_urls(engine: &DecisionEngine) -> Vec<(&'static str, String)> {
+    let spec = &engine.spec;
     let mut urls = Vec::new();
     for server in spec.kafka.iter().flat_map(|kafka| &kafka.bootstrap_servers) {
         urls.push(("kafka", format!("kafka://{server}")));
     }
     urls.extend(spec.pulsar.as_ref().map(|pulsar| ("pulsar", pulsar.service_url.clone())));
-    if let Some(s3) = spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
-        urls.push(("snapshots.s3", s3.endpoint.clone().unwrap_or_else(|| "https://s3.amazonaws.com".into())));
+    if let Some(bucket) = engine.bucket() {
+        let account = bucket.name.split('/').next().unwrap_or_default();
+        let (field, default) = match bucket.provider {
+            Provider::Azure => ("snapshots.azure", format!("https://{account}.blob.core.windows.net")),
+            Provider::Gcs => ("snapshots.gcs", "https://storage.googleapis.com".into()),
+            _ => ("snapshots.s3", "https://s3.amazonaws.com".into()),
+        };
+        urls.push((field, bucket.endpoint.unwrap_or(default)));
     }
     if let Some(redis) = spec.conflict_free.as_ref().map(|settings| &settings.redis) {
         urls.push(("conflictFree", redis.url.clone()));

@@ -165,6 +165,16 @@ fn s3_without_a_secret_may_need_the_pod_identity_agent() {
 }
 
 #[test]
+fn gcs_without_a_secret_may_need_the_metadata_server() {
+    let rules = format!("{RAFT_AND_DNS}, {{ports: [{{port: 443}}, {{port: 6443}}, {{port: 988}}]}}");
+    let mut case = Case::new().with_policy("shop", "egress", &rules);
+    case.engine["spec"]["snapshots"] = json!({"gcs": {"bucket": "b"}});
+    assert!(case.blocked().ends_with("metadata server:80?"), "{}", case.blocked());
+    case.engine["spec"]["snapshots"]["gcs"]["secret"] = json!({"name": "s"});
+    assert_eq!(case.blocked(), "");
+}
+
+#[test]
 fn ambient_mode_needs_its_tunnel_between_pods() {
     let mut case = Case::new().with_policy("shop", "ingress", "{ports: [{port: 7072}, {port: 7073}]}");
     let labels = json!({"istio.io/dataplane-mode": "ambient"});

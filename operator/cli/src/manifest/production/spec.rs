@@ -1,8 +1,8 @@
 //! The checks that need only an engine's spec.
 
+use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
 use decree_crds::engine::deterministic::Runtime;
-use decree_crds::{DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::generator::in_status;
 use decree_operator::model::spellings::compares_files;
 use decree_wire::hook::Capability;
@@ -19,7 +19,7 @@ pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
             "Set spec.restrictLocalApi to true.",
         )
     });
-    classes.chain(local_api).chain(durability(engine)).chain(connections(spec)).collect()
+    classes.chain(local_api).chain(durability(engine)).chain(connections(engine)).collect()
 }
 
 fn class(engine: &DecisionEngine, agent: &Agent) -> Vec<Finding> {
@@ -110,7 +110,7 @@ fn durability(engine: &DecisionEngine) -> Vec<Finding> {
         findings.push(Finding::failure(
             "NoSnapshots",
             "Snapshots are off, so the log grows without limit and every new pod replays all of it.",
-            "Set spec.snapshots. With Raft, {} is enough. Kafka and Pulsar need spec.snapshots.s3.",
+            "Set spec.snapshots. With Raft, {} is enough. Kafka and Pulsar need a bucket in its s3, azure or gcs.",
         ));
         return findings;
     };
@@ -119,7 +119,7 @@ fn durability(engine: &DecisionEngine) -> Vec<Finding> {
             "SnapshotsInCluster",
             "The snapshots are only on the pods' volumes, and are lost with them. A backup of those volumes, such as \
              Velero's, does not replace a bucket or an export.",
-            "Set spec.snapshots.s3, or schedule exports as in docs/how-to/backup.md.",
+            "Set spec.snapshots.s3, azure or gcs, or schedule exports as in docs/how-to/backup.md.",
         ));
     }
     if snapshots.retain.is_none() {
@@ -132,12 +132,14 @@ fn durability(engine: &DecisionEngine) -> Vec<Finding> {
     findings
 }
 
-fn connections(spec: &DecisionEngineSpec) -> Vec<Finding> {
+fn connections(engine: &DecisionEngine) -> Vec<Finding> {
+    let spec = &engine.spec;
     // The field, and whether it has TLS, credentials, and none of the operator's.
     let mut services = Vec::new();
     if let Some(kafka) = &spec.kafka {
-        let has_login =
-            kafka.sasl.is_some() || kafka.tls.as_ref().is_some_and(|tls| tls.client_secret.is_some());
+        let has_login = kafka.sasl.is_some()
+            || engine.spec_additions().kafka.aws_iam.is_some()
+            || kafka.tls.as_ref().is_some_and(|tls| tls.client_secret.is_some());
         services.push(("kafka", kafka.tls.is_some(), has_login, kafka.admin.is_some()));
     }
     if let Some(pulsar) = &spec.pulsar {
@@ -149,10 +151,12 @@ fn connections(spec: &DecisionEngineSpec) -> Vec<Finding> {
             redis.secret.is_some() || redis.tls.as_ref().is_some_and(|tls| tls.client_secret.is_some());
         services.push(("conflictFree.redis", redis.url.starts_with("rediss:"), has_login, true));
     }
-    if let Some(endpoint) =
-        spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()?.endpoint.as_ref())
+    let bucket_field;
+    if let Some(bucket) = engine.bucket()
+        && let Some(endpoint) = &bucket.endpoint
     {
-        services.push(("snapshots.s3", endpoint.starts_with("https:"), true, true));
+        bucket_field = format!("snapshots.{}", bucket.provider.field());
+        services.push((&bucket_field, endpoint.starts_with("https:"), true, true));
     }
     let mut findings = Vec::new();
     for (field, has_tls, has_login, is_separate) in services {

@@ -16,7 +16,7 @@ use crate::backend::raft::facts::{Archive, Facts, Lost};
 use crate::backend::raft::step::{Plan, Step};
 use crate::model::conditions::Problem;
 
-const CHECKING: &str = "Checking whether S3 holds the group's log.";
+const CHECKING: &str = "Checking whether the bucket holds the group's log.";
 
 /// The plan that must precede a new log, or `None` if a new log may start.
 pub(super) fn before_new_log(facts: &Facts) -> Option<Plan> {
@@ -32,7 +32,7 @@ pub(super) fn before_new_log(facts: &Facts) -> Option<Plan> {
 /// Records the archive's epoch in the status, as one that has lost all its members.
 fn resume(archived: &Archived) -> Plan {
     let genesis = Genesis { first: MemberId::UNKNOWN, ..archived.genesis.clone() };
-    let message = format!("Resuming the log in S3, which ends at position {}.", end(archived));
+    let message = format!("Resuming the log in the bucket, which ends at position {}.", end(archived));
     let step = Some(Step::Resume { genesis, last: Some(end(archived)) });
     Plan { step, waiting: Some("Resuming the group."), ..no_quorum("Beginning", message) }
 }
@@ -49,7 +49,11 @@ pub(super) fn without_loss(facts: &Facts, genesis: &Genesis, cause: &str) -> Opt
         {
             let plan =
                 survivors::hold(facts, genesis).unwrap_or_else(|| decide(facts, genesis, archived, None));
-            (plan, "The group was shut down gracefully, and is resuming from S3 without loss.".to_owned())
+            (
+                plan,
+                "The group was shut down gracefully, and is resuming from the bucket without loss."
+                    .to_owned(),
+            )
         }
         // Without a response from S3, accepting the loss would start an empty log.
         Archive::Unknown(why)
@@ -96,8 +100,8 @@ pub(super) fn describe(facts: &Facts, genesis: &Genesis) -> String {
         (_, false) => "Commands that were acknowledged after that are missing",
     };
     format!(
-        " S3 holds the log up to position {}, as of {time}. {missing}. To start without it, change \
-         spec.snapshots.s3.prefix first.",
+        " The bucket holds the log up to position {}, as of {time}. {missing}. To start without it, change \
+         its prefix in spec.snapshots first.",
         end(archived)
     )
 }
@@ -137,7 +141,9 @@ fn end(archived: &Archived) -> Position {
 
 fn unknown(why: Option<&str>) -> String {
     match why {
-        None => "The operator checks S3 for the group's log as soon as a sidecar responds.".to_owned(),
-        Some(why) => format!("Cannot check S3 for the group's log: {why}. Check spec.snapshots.s3."),
+        None => {
+            "The operator checks the bucket for the group's log as soon as a sidecar responds.".to_owned()
+        }
+        Some(why) => format!("Cannot check the bucket for the group's log: {why}. Check spec.snapshots."),
     }
 }

@@ -222,7 +222,7 @@ pub(super) fn restore(
     from_s3: bool,
 ) -> Plan {
     let (source, starting, restoring) = match from_s3 {
-        true => ("S3", "Starting the group from S3.", "Restoring the log from S3."),
+        true => ("the bucket", "Starting the group from the bucket.", "Restoring the log from the bucket."),
         false => (
             "the decisions topic",
             "Starting the group from the decisions topic.",

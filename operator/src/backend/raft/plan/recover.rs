@@ -79,7 +79,7 @@ fn acceptance_effect(facts: &Facts, genesis: &Genesis) -> &'static str {
         return "continue from the decisions topic";
     }
     if archive::best_copy(facts, genesis).is_some() {
-        return "continue from S3";
+        return "continue from the bucket";
     }
     match survivors(facts, genesis).next().is_none() && unreachable_copy(facts).is_none() {
         true => "restart with an empty log",

@@ -7,18 +7,19 @@ use decree_crds::engine::agents::Agent;
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::ACCESS_LEVEL;
+use decree_wire::document::snapshots::Provider;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::hook::{
     Capability, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL, GENERATOR_7_LEVEL,
 };
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
-    ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings,
-    DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL,
-    HIGH_CONCURRENCY_LEVEL, IMPORT_LEVEL, INDEXES_LEVEL, NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, PACING_LEVEL,
-    READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, REFUSALS_LEVEL, RESYNC_LEVEL, ROUTES_LEVEL, RULES_LEVEL,
-    SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL,
-    STREAMED_CALLS_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
+    ATTRIBUTES_LEVEL, BASE_LEVEL, BLOCKS_LEVEL, CLASSES_LEVEL, CLOUDS_LEVEL, CONCURRENCY_LEVEL,
+    ClassSettings, DETERMINISTIC_LEVEL, EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
+    HANDOVER_LEVEL, HIGH_CONCURRENCY_LEVEL, IMPORT_LEVEL, INDEXES_LEVEL, NORMALIZED_CALLS_LEVEL,
+    ORIGIN_LEVEL, PACING_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, REFUSALS_LEVEL,
+    RESYNC_LEVEL, ROUTES_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL,
+    STATE_IGNORE_LEVEL, STREAMED_CALLS_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::{generator, read_only, resync};
@@ -60,6 +61,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         routes_calls(engine).then_some(ROUTES_LEVEL),
         streams_calls(engine).then_some(STREAMED_CALLS_LEVEL),
         has_high_concurrency(engine).then_some(HIGH_CONCURRENCY_LEVEL),
+        stores_outside_s3(engine).then_some(CLOUDS_LEVEL),
         excludes_paths(engine).then_some(BLOCKS_LEVEL),
         opts_in_to(engine, Capability::ChildSeeds).then_some(GENERATOR_7_LEVEL),
         opts_in_to(engine, Capability::HandlerCalls).then_some(GENERATOR_6_LEVEL),
@@ -155,6 +157,12 @@ fn routes_calls(engine: &Engine) -> bool {
 
 fn streams_calls(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.streamed.is_empty())
+}
+
+/// The level keeps out older sidecars, whose operator would move the snapshots to the pods' volumes.
+fn stores_outside_s3(engine: &Engine) -> bool {
+    let bucket = engine.features.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref());
+    bucket.is_some_and(|bucket| bucket.provider() != Provider::S3)
 }
 
 fn ignores_state(engine: &Engine) -> bool {
@@ -305,6 +313,11 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "Responses of upstreams with stream are recorded whole",
         ),
         (has_high_concurrency(engine), HIGH_CONCURRENCY_LEVEL, "At most 128 commands overlap"),
+        (
+            stores_outside_s3(engine),
+            CLOUDS_LEVEL,
+            "An agent may be unable to use the bucket in spec.snapshots",
+        ),
         (true, requested, "The annotation decree.dev/protocol-level does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);

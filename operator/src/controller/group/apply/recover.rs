@@ -63,7 +63,7 @@ pub(super) fn resumed(genesis: &Genesis, last: Option<Position>) -> String {
     match last {
         None => format!("Resumed incarnation {incarnation}, as reported by the group's pods."),
         Some(last) => format!(
-            "Resumed incarnation {incarnation}. No pod has its log, but the decisions topic or S3 has it up to \
+            "Resumed incarnation {incarnation}. No pod has its log, but the decisions topic or the bucket has it up to \
              position {last}."
         ),
     }

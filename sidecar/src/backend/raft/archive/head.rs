@@ -107,7 +107,9 @@ impl Head {
         let is_continued =
             self.retained.reaches(self.segments.first().map_or(self.next(), |first| first.first));
         if from.is_some() && !is_continued && !self.retained.segments.is_empty() {
-            tracing::warn!("the log in S3 has a gap, so the history before it can no longer be exported");
+            tracing::warn!(
+                "the log in the bucket has a gap, so the history before it can no longer be exported"
+            );
         }
         match from {
             Some(from) if is_continued => self.retained.keep_from(from),

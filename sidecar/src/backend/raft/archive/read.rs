@@ -88,7 +88,7 @@ impl Entries for Archive {
 }
 
 pub(super) fn log_error(error: Error) -> log::Error {
-    let message = format!("cannot read the log in S3: {error}");
+    let message = format!("cannot read the log in the bucket: {error}");
     match error {
         Error::Unavailable(_) | Error::Archived(_) => log::Error::Unreachable(message),
         Error::Missing(_) | Error::Damaged(_) | Error::Failed(_) => log::Error::Invalid(message),

@@ -85,7 +85,7 @@ pub(crate) async fn restore(
         store::fetch_or_mark(&*s3, &segment.part, &staging).await?;
         store = blocking(move || append(store, PartReader::open(&staging, &segment.part)?, end)).await?;
     }
-    tracing::info!(end, incarnation = %genesis.incarnation, "restored the log from S3");
+    tracing::info!(end, incarnation = %genesis.incarnation, "restored the log from the bucket");
     let genesis = genesis.clone();
     blocking(move || store.begin(&genesis, member).map(|()| true).map_err(Error::failed)).await
 }

@@ -114,9 +114,11 @@ async fn restore(
     match (archived, decisions_topic(agent, genesis)) {
         (Ok(true), _) => {}
         (_, Ok(topic)) => restore_from_topic(agent, member, &topic, genesis, founder).await?,
-        (Err(error), Err(_)) => return Err(format!("Cannot restore the group's log from S3: {error}.")),
+        (Err(error), Err(_)) => {
+            return Err(format!("Cannot restore the group's log from the bucket: {error}."));
+        }
         (Ok(false), Err(_)) if snapshots.s3().is_some() => {
-            return Err("The log in S3 lacks entries that the new incarnation starts with.".into());
+            return Err("The log in the bucket lacks entries that the new incarnation starts with.".into());
         }
         (Ok(false), Err(why)) => return Err(why),
     }

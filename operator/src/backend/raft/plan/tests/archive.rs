@@ -38,7 +38,7 @@ fn a_sealed_archive_resumes_without_approval() {
     let decided = Facts { genesis: Some(genesis), asked: false, remembered: vec![], ..facts };
     let restoring = plan(&decided);
     assert!(matches!(restoring.step, Some(Step::Restore { .. })), "{restoring:?}");
-    assert!(restoring.problems[0].message.contains("from S3"), "{restoring:?}");
+    assert!(restoring.problems[0].message.contains("from the bucket"), "{restoring:?}");
     // The first member is lost before it has consumed the seal.
     let replanned = Facts { asked: true, pods: vec![blank(8)], ..decided };
     assert_eq!(next_epoch(&replanned), Some((Some(6000), None)));
@@ -52,7 +52,7 @@ fn any_other_archive_needs_approval_and_states_what_may_be_missing() {
         let facts = replaced(Archive::Found(archived));
         let Plan { step, problems, .. } = plan(&facts);
         assert_eq!((step, problems[0].cure), (None, Resolution::Person));
-        for part in ["position 6000, as of 1970-01-01T00:16:40Z", missing, "continue from S3"] {
+        for part in ["position 6000, as of 1970-01-01T00:16:40Z", missing, "continue from the bucket"] {
             assert!(problems[0].message.contains(part), "{problems:?}");
         }
         let lost = Lost { from: Position(6001), known: Position(6000) };
