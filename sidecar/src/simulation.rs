@@ -150,6 +150,7 @@ impl Sidecar {
             max_replay: None,
             retention: None,
             first_position: Position(0),
+            pinning: None,
         }));
         snapshots.set_skips(&config.skips, &UnaffectedClasses::default());
         let accepted_replay = watch::Sender::new(None);

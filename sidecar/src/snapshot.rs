@@ -140,6 +140,8 @@ struct Inner {
     volume_bytes: Mutex<Option<u64>>,
     /// How long this agent took to build and store its last snapshot.
     save_time: Mutex<Option<Duration>>,
+    /// The position of this agent's last capture, and how long commands waited for it.
+    pause: Mutex<Option<(Position, Duration)>>,
 }
 
 /// A round that this agent has won, and the capture that its replica is working on.

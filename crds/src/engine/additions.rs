@@ -276,6 +276,11 @@ pub struct VolumeAdditions {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 2, max = 256), pattern(r"^/")))]
     pub exclude: Vec<String>,
+    /// Copies large SQLite databases in WAL mode after commands have resumed, under a reader's locks. It declares that
+    /// no command runs a checkpoint or leaves WAL mode. Default: false. See
+    /// docs/how-to/snapshots.md#pin-a-sqlite-database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pin_sqlite: Option<bool>,
 }
 
 /// Additions to `status`.

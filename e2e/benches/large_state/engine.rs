@@ -25,11 +25,11 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    pub(crate) fn start(decree: &Path, template: &Path, every_commands: u64, verbose: bool) -> Result<Self> {
+    pub(crate) fn start(decree: &Path, template: &Path, manifest: &Value, verbose: bool) -> Result<Self> {
         let files = tempfile::tempdir()?;
         let paths = [files.path().join("engine.json"), std::env::current_exe()?, template.to_owned()];
         let [file, program, template] = paths.map(|path| path.display().to_string());
-        fs::write(&file, manifest(every_commands).to_string())?;
+        fs::write(&file, manifest.to_string())?;
         let timeout = format!("--start-timeout={}", TIMEOUT.as_secs());
         let arguments = ["-f", &file, &timeout, "--", &program, "--serve", "{port}", "--template", &template];
         let mut session = Session::spawn(decree, &files.path().join("state"), &arguments, verbose)?;
@@ -135,15 +135,18 @@ impl Drop for Engine {
     }
 }
 
-/// It uses no field that 0.5.0 lacks.
-fn manifest(every_commands: u64) -> Value {
-    let class = json!({
+/// Without `pin_sqlite`, it uses no field that 0.5.0 lacks.
+pub(crate) fn manifest(every_commands: u64, pin_sqlite: bool) -> Value {
+    let mut class = json!({
         "class": "bench",
         "app": {"port": 8080, "stateCheck": {"path": "volume"}},
         "replicate": {"rules": [{"methods": ["POST"], "pathPrefix": "/"}]},
         "snapshot": {"volume": {"name": "data"}},
         "rollout": {"strategy": "Handover", "timeout": "10m"},
     });
+    if pin_sqlite {
+        class["snapshot"]["volume"]["pinSqlite"] = json!(true);
+    }
     let snapshots = json!({"everyCommands": every_commands});
     json!({
         "apiVersion": "decree.dev/v1alpha1",

@@ -37,6 +37,9 @@ struct Arguments {
     /// The engine's snapshots.everyCommands. Only the default is paced
     #[arg(long, default_value_t = 10_000)]
     every_commands: u64,
+    /// Set snapshot.volume.pinSqlite, except for the build in --beside
+    #[arg(long)]
+    pin_sqlite: bool,
     /// Keep the initial databases in this directory, and reuse them
     #[arg(long, value_name = "DIR")]
     templates: Option<PathBuf>,
@@ -65,10 +68,10 @@ fn main() -> Result<()> {
         let scratch = tempfile::tempdir()?;
         let template = template(arguments.templates.as_deref().unwrap_or(scratch.path()), mebibytes)?;
         let workload = Workload { updates: arguments.updates, rows: mebibytes * application::ROWS_PER_MIB };
-        for build in &builds {
+        for (index, build) in builds.iter().enumerate() {
             let mut figures = Figures::new(format!("{}, {mebibytes} MiB", build.name));
-            let engine =
-                Engine::start(&build.program, &template, arguments.every_commands, arguments.verbose)?;
+            let manifest = engine::manifest(arguments.every_commands, arguments.pin_sqlite && index == 0);
+            let engine = Engine::start(&build.program, &template, &manifest, arguments.verbose)?;
             measure(&engine, workload, &mut figures).with_context(|| engine.session.output())?;
             columns.push(figures);
         }

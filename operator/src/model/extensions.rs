@@ -51,6 +51,9 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         }
     }
     extensions.allow_direct = object.spec.agents.iter().filter_map(allowed_addresses).collect();
+    let additions = object.spec_additions();
+    let pinned = additions.agents.iter().filter(|agent| agent.snapshot.volume.pin_sqlite == Some(true));
+    extensions.pin_sqlite = pinned.map(|agent| agent.class.clone()).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
     extensions.state_sharing = sharing.map(|agent| state_sharing(agent, None)).collect();
@@ -62,7 +65,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         import.created_ms = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_millisecond());
     }
     extensions.read_only = object.spec.read_only;
-    if let Some(spec) = &object.spec_additions().overload {
+    if let Some(spec) = &additions.overload {
         let overload = extensions.overload.insert(Default::default());
         overload.queue = spec.queue.unwrap_or(overload.queue);
         overload.max_async_backlog = spec.max_async_backlog.and_then(|limit| u64::try_from(limit).ok());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use decree_wire::direct_call::DirectCall;
 use decree_wire::document::Document;
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::extensions::Overload;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::heartbeat::{Trouble, reason};
@@ -32,6 +33,7 @@ use crate::hook::direct_calls::{self, DirectCalls};
 use crate::proposal::{RateLimit, WriteGate};
 use crate::replica::Handle;
 use crate::scale::Scale;
+use crate::snapshot::kept::Pinning;
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
@@ -193,9 +195,15 @@ impl Features {
             max_replay: self.extensions().extensions.max_replay_ms.map(Duration::from_millis),
             retention: self.extensions().extensions.retain_ms.map(Retention::from_millis),
             first_position: self.extensions().import.first_position.unwrap_or_default(),
+            pinning: pinning(&self.extensions().extensions, &class.name),
         }));
         self.snapshots.set_skips(&document.skips, &self.extensions().extensions.unaffected_by_skips);
     }
+}
+
+fn pinning(extensions: &Extensions, class: &str) -> Option<Pinning> {
+    let is_allowed = extensions.pin_sqlite.iter().any(|pinned| pinned == class);
+    is_allowed.then_some(if extensions.pins_any_size { Pinning::ALWAYS } else { Pinning::LARGE })
 }
 
 /// The OpenTelemetry resource attributes that identify this agent.

@@ -96,6 +96,7 @@ impl<'a> Round<'a> {
     pub(super) async fn save(&mut self, key: SnapshotKey, vote: Option<&Vote>) -> Result<(), Error> {
         self.dispatcher.report.set_working(true);
         self.access.snapshots.reclaim_kept_copy();
+        self.checks.state.cancel_pin();
         self.checks.drain().await?;
         let (draft, check) = Box::pin(self.capture(key.origin_of, Occasion::Snapshot)).await?;
         let checked = self.checks.finish_now(check).await;
@@ -113,6 +114,7 @@ impl<'a> Round<'a> {
         let round = self.last.position;
         let is_late = self.checks.state.finishes_late(Occasion::Round);
         let hashing = is_late.then(|| snapshots.begin_hashing(Some(round)));
+        self.checks.state.cancel_pin();
         self.checks.drain().await?;
         let started = Instant::now();
         let (won, check) = match task {
@@ -125,7 +127,10 @@ impl<'a> Round<'a> {
                 let captured = Box::pin(self.capture(None, Occasion::Round)).await;
                 self.dispatcher.report.set_working(false);
                 match captured {
-                    Ok((draft, check)) => (Some((draft, sender)), check),
+                    Ok((draft, check)) => {
+                        snapshots.set_pause(round, started.elapsed());
+                        (Some((draft, sender)), check)
+                    }
                     Err(error) => {
                         // The receiver is gone if the sidecar is stopping.
                         let _ = sender.send(Err(error));
@@ -162,6 +167,7 @@ impl<'a> Round<'a> {
             return Vote::with_failed_check(&self.digest(), "", &self.context.options.agent, LACKS_WRITE);
         }
         self.access.snapshots.reclaim_kept_copy();
+        self.checks.state.cancel_pin();
         let check = self.read_state(Occasion::Snapshot, None).await;
         let checked = self.checks.finish_now(check).await;
         check::vote(self.digest(), &self.context.options.agent, checked.as_ref())
@@ -287,7 +293,7 @@ impl<'a> Round<'a> {
             let headers = transfer.save(&save, &mut out).await.map_err(Error::Failed)?;
             (DraftState::Exported(out, headers), None)
         } else {
-            self.copy_volume(staging, id).await?
+            self.copy_volume(staging, id, occasion).await?
         };
         // A restarted application or a new worker would have exported an empty state.
         self.wait_for_worker().await?;
@@ -303,6 +309,7 @@ impl<'a> Round<'a> {
         &mut self,
         staging: &Staging,
         id: &SnapshotId,
+        occasion: Occasion,
     ) -> Result<(DraftState, Option<Frozen>), Error> {
         let missing =
             || Error::failed("this pod was created before agents[].snapshot.volume was set; restart it");
@@ -310,7 +317,8 @@ impl<'a> Round<'a> {
         let snapshots = &self.access.snapshots;
         let excluded = Ignored::new(&self.current.settings.class.extensions.snapshot_exclude);
         let level = self.current.settings.log.level();
-        let frozen = snapshots.kept()?.capture(root, &excluded, |_| false).await?;
+        let pinning = if self.checks.state.finishes_late(occasion) { snapshots.pinning() } else { None };
+        let frozen = snapshots.kept()?.capture(root, &excluded, pinning, |_| false).await?;
         let state = match &frozen {
             Some(frozen) => CapturedState::frozen(frozen.clone(), level),
             None => CapturedState::Copied(snapshots.copy_volume(root, &excluded, level, id, staging).await?),

@@ -47,6 +47,16 @@ impl CapturedState {
     pub(crate) fn frozen(frozen: Frozen, level: u32) -> Self {
         Self::Frozen { files: Mutex::new(Some(frozen)), level }
     }
+
+    /// Copies any pinned databases, so that they need not wait for the votes. It blocks.
+    pub(crate) fn release_pins(&self) -> Result<(), Error> {
+        if let Self::Frozen { files, .. } = self
+            && let Some(frozen) = &*files.lock()
+        {
+            frozen.complete()?;
+        }
+        Ok(())
+    }
 }
 
 /// Receives the items of an export in order.

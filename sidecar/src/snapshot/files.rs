@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::ignored::Ignored;
 use super::staging::{Staging, StagingArea};
-use super::volume::content::{self, Fingerprints};
+use super::volume::content::Fingerprints;
 use super::volume::folder::Folder;
 use crate::util::background;
 
@@ -125,14 +125,17 @@ pub(crate) struct Memo {
 
 impl Memo {
     /// For a volume that was verified against a snapshot with this `hash`, and that no application has opened yet.
+    /// `files` are its fingerprints.
     pub(crate) fn of_restored(
         root: &Path,
+        files: &Fingerprints,
         scope: &Scope,
         staging: &Staging,
         hash: String,
     ) -> io::Result<Self> {
         let state = FileState { hash, ..walk(Files { root, staging, is_live: false }, scope, Mode::Known)? };
-        Ok(Self { volume: Some((read_key(root, scope)?, state)), databases: Databases::default() })
+        let key = memo::volume_key(root, files, &scope.ignored);
+        Ok(Self { volume: Some((key, state)), databases: Databases::default() })
     }
 
     /// The outline of the bytes that were hashed last.
@@ -140,9 +143,9 @@ impl Memo {
         self.volume.as_ref().map(|(_, state)| state.outline.clone()).unwrap_or_default()
     }
 
-    /// Reads the files under `root`, and returns their hash if their bytes are known.
-    pub(crate) fn recall(&self, root: &Path, scope: &Scope) -> io::Result<Option<FileState>> {
-        Ok(self.get(read_key(root, scope)?))
+    /// The hash of the files under `root`, if their fingerprints are known.
+    pub(crate) fn recall(&self, root: &Path, files: &Fingerprints, scope: &Scope) -> Option<FileState> {
+        self.get(memo::volume_key(root, files, &scope.ignored))
     }
 
     /// Hashes a copy that does not change. `files` are its fingerprints.
@@ -168,10 +171,6 @@ impl Memo {
         let (known, state) = self.volume.as_ref()?;
         (*known == key).then(|| state.clone())
     }
-}
-
-fn read_key(root: &Path, scope: &Scope) -> io::Result<u128> {
-    Ok(memo::volume_key(root, &content::fingerprints(root, &scope.excluded)?, &scope.ignored))
 }
 
 /// What a walk reads.

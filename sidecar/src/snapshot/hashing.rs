@@ -1,11 +1,13 @@
 //! What the replica tells the snapshot scheduler about its state checks and their pacing.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use decree_wire::pacing::Paced;
 use decree_wire::position::Position;
 
 use super::Snapshots;
+use super::kept::Pinning;
 
 /// While this exists, the replica counts as hashing its state.
 #[derive(Debug)]
@@ -38,6 +40,16 @@ impl Snapshots {
         if self.kept().is_ok_and(|kept| kept.is_busy()) {
             self.0.preempted.notify_waiters();
         }
+    }
+
+    /// Which of the application's databases may be pinned, if any.
+    pub(crate) fn pinning(&self) -> Option<Pinning> {
+        self.active()?.settings.pinning
+    }
+
+    /// Records how long commands waited while this agent captured its state at `position`.
+    pub(crate) fn set_pause(&self, position: Position, pause: Duration) {
+        *self.0.pause.lock() = Some((position, pause));
     }
 
     /// Sets the intervals on which the class has agreed.

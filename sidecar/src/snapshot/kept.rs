@@ -1,41 +1,46 @@
 //! The kept copy of the application's volume. Commands pause only while it is updated, and it is hashed and compressed
-//! afterward.
+//! afterward. A [pinned](pin) database is even copied afterward.
 //!
 //! It is a cache on the sidecar's volume. It is never synced, does not outlive the process, and is deleted when space is
 //! short. As much space as it takes must stay free, because it cannot be deleted while a snapshot is made of it.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Seek};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout};
 
 use super::error::{Error, blocking};
 use super::ignored::Ignored;
-use super::part::{Part, PartWriter};
-use super::staging::{Staging, StagingArea};
-use super::volume::archive::ArchiveWriter;
-use super::volume::content::{BlockReader, Fingerprints, insert_fingerprint};
-use super::volume::entry::Kind;
-use super::volume::walk::{Attempt, Visitor, until_stable};
+use super::staging::StagingArea;
+use super::volume::content::Fingerprints;
+use super::volume::walk::{Attempt, until_stable};
 use crate::util::space::{self, Cache};
-use crate::util::{background, task};
+use crate::util::task;
 
+mod frozen;
 mod mirror;
+mod pin;
+#[cfg(test)]
+mod pin_tests;
 #[cfg(test)]
 mod tests;
 
-use mirror::{Copied, Mirror};
+use frozen::CopyStatus;
+pub(crate) use frozen::Frozen;
+use mirror::{Mirror, Pass};
+use pin::Pin;
+pub(crate) use pin::Pinning;
 
 /// How long a capture waits for the readers of the previous one.
 const THAW_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// How long captures read everything in the pause, after a pinned database could not be copied.
+const PIN_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct KeptCopy {
@@ -44,10 +49,15 @@ pub(crate) struct KeptCopy {
     /// Locked while the copy is updated or frozen.
     mirror: Arc<tokio::sync::Mutex<Option<Mirror>>>,
     bytes: AtomicU64,
-    /// Whether the next update can build on the copy.
-    is_warm: AtomicBool,
+    status: Arc<CopyStatus>,
     /// When the last update failed, if it did.
     failed: Mutex<Option<Instant>>,
+}
+
+/// The result of one read of the volume.
+struct Updated {
+    attempt: Attempt<()>,
+    pins: Vec<Pin>,
 }
 
 impl KeptCopy {
@@ -57,7 +67,7 @@ impl KeptCopy {
             area,
             mirror: Arc::default(),
             bytes: AtomicU64::new(0),
-            is_warm: AtomicBool::new(false),
+            status: Arc::default(),
             failed: Mutex::new(None),
         });
         space::register(Arc::<Self>::downgrade(&kept));
@@ -74,15 +84,28 @@ impl KeptCopy {
     }
 
     pub(crate) fn is_warm(&self) -> bool {
-        self.is_warm.load(Ordering::Relaxed)
+        self.status.is_warm.load(Ordering::Relaxed)
+    }
+
+    /// Whether a capture still holds a database's locks.
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.status.is_pinned.load(Ordering::Relaxed)
+    }
+
+    /// How long the last pin lasted. It is returned only once.
+    pub(crate) fn take_pin_time(&self) -> Duration {
+        std::mem::take(&mut self.status.pin_time.lock())
     }
 
     /// Updates the copy until a whole read of `volume` finds no change, and freezes it. Changes to the paths that
     /// `may_change` do not count. Returns `None` if no copy can be kept, and fails if a file keeps changing.
+    ///
+    /// With `pinning`, the caller must soon [complete](Frozen::complete) the result, in the background.
     pub(crate) async fn capture(
         self: &Arc<Self>,
         volume: &Path,
         excluded: &Ignored,
+        pinning: Option<Pinning>,
         may_change: impl Fn(&Path) -> bool + Send + 'static,
     ) -> Result<Option<Frozen>, Error> {
         let Ok(mut mirror) = timeout(THAW_TIMEOUT, self.mirror.clone().lock_owned()).await else {
@@ -91,17 +114,39 @@ impl KeptCopy {
         let kept = self.clone();
         let volume = volume.to_owned();
         let excluded = excluded.clone();
+        let has_failed =
+            self.status.pin_failed.lock().is_some_and(|failed| failed.elapsed() < PIN_RETRY_DELAY);
+        let pinning = if has_failed { None } else { pinning };
         blocking(move || {
-            let mut update = || kept.update(&mut mirror, &volume, &excluded, &may_change);
-            let attempt = until_stable(|| match update()? {
-                Attempt::Torn(_) => update(),
+            let whole = Pass { pinning, ..Pass::new(&volume, &excluded) };
+            // Each pass takes its own pins, because a database may have been replaced since the previous one.
+            let mut pins = Vec::new();
+            let mut update = |pass| {
+                let updated = kept.update(&mut mirror, pass, &may_change)?;
+                pins = updated.pins;
+                io::Result::Ok(updated.attempt)
+            };
+            // A file that nothing has changed is thus read only once.
+            if update(Pass { trusts_times: true, ..whole }).is_err() {
+                return Ok(None);
+            }
+            let attempt = until_stable(|| match update(whole)? {
+                Attempt::Torn(_) => update(whole),
                 stable => Ok(stable),
             });
             let Ok(attempt) = attempt else { return Ok(None) };
             attempt.into_result()?;
-            Ok(Some(Frozen { kept, mirror: Arc::new(mirror) }))
+            Ok(Some(Frozen::new(kept.root.clone(), kept.status.clone(), mirror, pins, pinning)))
         })
         .await
+    }
+
+    /// Reads `volume` once, and updates the copy on the way, so that the next capture need not read it twice. Returns
+    /// `None` unless the copy is warm and free. It blocks.
+    pub(crate) fn fingerprints(&self, volume: &Path, excluded: &Ignored) -> Option<Fingerprints> {
+        let mut mirror = self.mirror.try_lock().ok().filter(|_| self.is_warm())?;
+        self.update(&mut mirror, Pass::new(volume, excluded), &|_| true).ok()?;
+        mirror.as_ref().map(Mirror::fingerprints)
     }
 
     /// Starts to fill the copy while commands continue, so that the first capture writes little. The result need not be
@@ -118,7 +163,9 @@ impl KeptCopy {
             let kept = self.clone();
             let volume = volume.to_owned();
             let excluded = excluded.clone();
-            task::spawn_blocking(move || kept.update(&mut mirror, &volume, &excluded, &|_| true))
+            task::spawn_blocking(move || {
+                kept.update(&mut mirror, Pass::new(&volume, &excluded), &|_| true).is_ok()
+            })
         });
         async move {
             if let Some(warming) = warming {
@@ -132,50 +179,50 @@ impl KeptCopy {
     fn update(
         &self,
         slot: &mut Option<Mirror>,
-        volume: &Path,
-        excluded: &Ignored,
+        pass: Pass<'_>,
         may_change: &dyn Fn(&Path) -> bool,
-    ) -> io::Result<Attempt<()>> {
+    ) -> io::Result<Updated> {
         let mut attempt = Attempt::Stable(());
-        let updated = self.update_mirror(slot.take(), volume, excluded, &mut |path| {
+        let updated = self.update_mirror(slot, pass, &mut |path| {
             if attempt == Attempt::Stable(()) && !may_change(path) {
                 attempt = Attempt::Torn(path.to_owned());
             }
         });
-        *slot = Some(updated.inspect_err(|error| {
+        let pins = updated.inspect_err(|error| {
             self.delete();
             if self.failed.lock().replace(Instant::now()).is_none() {
                 tracing::info!(%error, "cannot keep a copy of the volume; snapshots and checks pause for longer");
             }
-        })?);
+        })?;
         *self.failed.lock() = None;
-        self.is_warm.store(true, Ordering::Relaxed);
-        Ok(attempt)
+        self.status.is_warm.store(true, Ordering::Relaxed);
+        Ok(Updated { attempt, pins })
     }
 
+    /// Leaves `slot` empty if it fails.
     fn update_mirror(
         &self,
-        mirror: Option<Mirror>,
-        volume: &Path,
-        excluded: &Ignored,
+        slot: &mut Option<Mirror>,
+        pass: Pass<'_>,
         changed: &mut dyn FnMut(&Path),
-    ) -> io::Result<Mirror> {
-        let mut mirror = match mirror {
+    ) -> io::Result<Vec<Pin>> {
+        let mut mirror = match slot.take() {
             Some(mirror) if self.is_warm() => mirror,
             _ => {
                 self.delete();
                 // A copy that only just fits would soon be deleted again.
-                Mirror::create(&self.root, volume, excluded, self.area.spare()? / 9 * 4)?
+                Mirror::create(&self.root, pass.volume, pass.excluded, self.area.spare()? / 9 * 4)?
             }
         };
         let max_bytes = self.area.spare()?.midpoint(self.bytes());
-        mirror.update(volume, excluded, max_bytes, &self.bytes, changed)?;
-        Ok(mirror)
+        let pins = mirror.update(pass, max_bytes, &self.bytes, changed)?;
+        *slot = Some(mirror);
+        Ok(pins)
     }
 
     /// The caller must hold the lock.
     fn delete(&self) {
-        self.is_warm.store(false, Ordering::Relaxed);
+        self.status.is_warm.store(false, Ordering::Relaxed);
         match fs::remove_dir_all(&self.root) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 tracing::warn!(%error, "cannot delete the copy of the volume");
@@ -203,80 +250,5 @@ impl Cache for KeptCopy {
             *mirror = None;
             self.delete();
         }
-    }
-}
-
-/// The volume's files at one position. The copy is neither updated nor deleted until the last clone is dropped.
-#[derive(Clone, Debug)]
-pub(crate) struct Frozen {
-    kept: Arc<KeptCopy>,
-    mirror: Arc<OwnedMutexGuard<Option<Mirror>>>,
-}
-
-impl Frozen {
-    /// A directory with the volume's names and bytes, but not its modes and times. It must not be changed.
-    pub(crate) fn root(&self) -> &Path {
-        &self.kept.root
-    }
-
-    fn copies(&self) -> impl Iterator<Item = &Copied> {
-        self.mirror.iter().flat_map(|mirror| &mirror.copies)
-    }
-
-    pub(crate) fn fingerprints(&self) -> Fingerprints {
-        let mut fingerprints = Fingerprints::new();
-        for copied in self.copies() {
-            insert_fingerprint(&mut fingerprints, &copied.entry, copied.fingerprint);
-        }
-        fingerprints
-    }
-
-    /// Makes the next capture copy everything again.
-    pub(crate) fn discard(&self) {
-        self.kept.is_warm.store(false, Ordering::Relaxed);
-    }
-
-    /// Visits the entries, and fails unless `visit` returns the fingerprint that each had in the volume.
-    pub(super) fn read(&self, visit: Visitor<'_, u128>) -> io::Result<()> {
-        let read = self.copies().try_for_each(|Copied { entry, fingerprint, .. }| {
-            let path = self.root().join(entry.path());
-            let has_content = matches!(entry.kind, Kind::File { .. } | Kind::HardLink { .. });
-            let file = has_content.then(|| File::open(&path)).transpose()?;
-            if visit(entry, file)? != *fingerprint {
-                return Err(io::Error::other(format!(
-                    "{} is damaged; check the storage for faults",
-                    path.display()
-                )));
-            }
-            Ok(())
-        });
-        let is_cancelled = background::checkpoint().is_err();
-        if read.is_err() && !is_cancelled {
-            self.discard();
-        }
-        read
-    }
-
-    /// Writes the files into a new part, as a tar archive.
-    pub(super) fn archive(&self, staging: &Staging, name: String) -> io::Result<Part> {
-        let mut out = PartWriter::create(staging, name)?;
-        let mut archive = ArchiveWriter::new(&mut out);
-        let mut reader = BlockReader::new();
-        self.read(&mut |entry, mut file| {
-            let fingerprint = reader.fingerprint(entry, file.as_ref())?;
-            // The `tar` crate keeps holes only if it takes the metadata from the file.
-            if let Some(file) = &mut file {
-                file.rewind()?;
-                file.set_permissions(entry.permissions())?;
-                rustix::fs::futimens(&*file, &entry.times())?;
-            }
-            archive.add(entry, file.as_mut())?;
-            if let Some(file) = file {
-                file.set_permissions(Permissions::from_mode(0o600))?;
-            }
-            Ok(fingerprint)
-        })?;
-        archive.finish()?;
-        out.finish()
     }
 }

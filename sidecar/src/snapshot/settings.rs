@@ -6,6 +6,7 @@ use decree_kafka::Tls;
 use decree_wire::document::snapshots::{AccessKey, S3, Snapshots, Source};
 use decree_wire::position::{EngineName, Position};
 
+use super::kept::Pinning;
 use super::manifest::Manifest;
 use super::retention::Retention;
 use crate::protocol::rounds::Usage;
@@ -42,6 +43,7 @@ pub(crate) struct Settings {
     pub(crate) retention: Option<Retention>,
     /// Where the engine's own log starts. Anything before it was imported.
     pub(crate) first_position: Position,
+    pub(crate) pinning: Option<Pinning>,
 }
 
 /// A bucket and its credentials.
@@ -68,6 +70,7 @@ impl Settings {
             max_replay: None,
             retention: None,
             first_position: Position(0),
+            pinning: None,
         }
     }
 

@@ -39,6 +39,9 @@ pub(crate) struct SnapshotStatus {
     /// How long this agent took to build and store its last snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     save_ms: Option<u64>,
+    /// How long commands waited for the copy of the newest snapshot, if this agent took it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause_ms: Option<u64>,
 }
 
 impl Snapshots {
@@ -96,8 +99,11 @@ impl Snapshots {
         let active = self.active()?;
         let catalog = self.catalog();
         let kept = catalog.iter().flat_map(|catalog| catalog.of(&active.settings.class));
+        let newest = self.newest();
+        let is_newest = |position| newest.is_some_and(|newest| newest.position == position);
+        let pause = self.0.pause.lock().filter(|(position, _)| is_newest(*position));
         Some(SnapshotStatus {
-            newest: self.newest(),
+            newest,
             kept: kept.map(|manifest| manifest.id.position).collect(),
             restorable_from: catalog
                 .as_ref()
@@ -111,6 +117,7 @@ impl Snapshots {
                 .and_then(|catalog| catalog.of(&active.settings.class).next_back()?.state.length()),
             volume_bytes: *self.0.volume_bytes.lock(),
             save_ms: self.0.save_time.lock().map(|time| time.as_millis() as u64),
+            pause_ms: pause.map(|(_, pause)| pause.as_millis() as u64),
         })
     }
 

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::Snapshots;
 use super::blocks::base;
 use super::blocks::pack::Packing;
-use super::blocks::restore::{Restored, cancelled, restore};
+use super::blocks::restore::{Effort, Restored, cancelled, restore};
 use super::candidate::Candidate;
 use super::error::{Error, blocking};
 use super::ignored::Ignored;
@@ -109,13 +109,14 @@ impl Snapshots {
     }
 
     /// Makes a volume that has not been released equal to a snapshot's files. Dropping the future cancels that.
+    /// Returns `None` for an archive, which is extracted in full.
     ///
     /// After an error, the volume holds a mix of both until it is restored or reset.
     pub(crate) async fn restore_volume(
         &self,
         snapshot: &Candidate,
         volume: Arc<Volume>,
-    ) -> Result<Restored, Error> {
+    ) -> Result<Option<Restored>, Error> {
         let started = Instant::now();
         let store = snapshot.store.clone();
         let staging = self.staging()?.create()?;
@@ -127,7 +128,7 @@ impl Snapshots {
                 self.stage_part(store, &part, &staging).await?;
                 let archive = PartReader::open(&staging, &part)?;
                 blocking(move || Ok(volume.reset(Some(archive))?)).await?;
-                return Ok(Restored { fetched_bytes: part.bytes, ..Restored::default() });
+                return Ok(None);
             }
             AppState::Http { .. } | AppState::Commands { .. } => {
                 return Err(Error::failed("the snapshot has no files"));
@@ -150,8 +151,8 @@ impl Snapshots {
             restore(volume.root(), &blocks, &staging, &mut fetch, &cancel)
         })
         .await?;
-        let Restored { kept_bytes, written_bytes, fetched_bytes } = restored;
+        let Effort { kept_bytes, written_bytes, fetched_bytes } = restored.effort;
         tracing::info!(kept_bytes, written_bytes, fetched_bytes, took = ?started.elapsed(), "restored the volume");
-        Ok(restored)
+        Ok(Some(restored))
     }
 }

@@ -40,6 +40,9 @@ pub struct Extensions {
     /// decides.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub file_checks_under_load: BTreeMap<String, bool>,
+    /// The classes whose SQLite databases are pinned, instead of being read in a pause.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pin_sqlite: Vec<String>,
     /// The classes whose rollout strategy is `Handover`, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<String, Rollout>,
@@ -95,6 +98,10 @@ pub struct Extensions {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stand_ins: Vec<String>,
+    /// Makes [`Self::pin_sqlite`] apply to small databases too. Set only by `decree dev`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pins_any_size: bool,
     /// Set only by `decree replay`.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -308,6 +308,8 @@ impl Configuration {
 
     fn for_agent(&self, agent: &Agent, mut extensions: Extensions) -> Result<serde_json::Value> {
         extensions.order_file = agent.order_file();
+        // Only if the other copies have no pin can its effect on a command show as a difference.
+        extensions.pins_any_size = extensions.pin_sqlite.contains(&agent.class) && agent.name.ends_with("-0");
         extensions.restore_before = agent.restore_before.get().map(Position);
         Ok(serde_json::from_slice(&extensions.encode_with(&self.document)?)?)
     }

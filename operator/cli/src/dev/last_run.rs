@@ -69,6 +69,7 @@ impl LastRun {
             state_check: later.state_check.or(run.state_check),
             state_check_ignore: [run.state_check_ignore, later.state_check_ignore].concat(),
             snapshot_exclude: [run.snapshot_exclude, later.snapshot_exclude].concat(),
+            pin_sqlite: run.pin_sqlite || later.pin_sqlite,
             handover: run.handover || later.handover,
             first_pod: run.first_pod || later.first_pod,
             upstream: [upstream, later.upstream].concat(),

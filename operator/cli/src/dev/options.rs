@@ -199,6 +199,12 @@ pub(crate) struct SpecFlags {
     /// Sets `snapshot.volume.exclude`.
     #[arg(long, value_name = "PATH", value_parser = parse_exclusion)]
     pub(super) snapshot_exclude: Vec<String>,
+    /// Copy SQLite databases in WAL mode without a pause. No command may run a checkpoint or leave WAL mode
+    ///
+    /// Sets `snapshot.volume.pinSqlite`. In `decree dev`, one copy pins its databases at any size, so that such a
+    /// command differs.
+    #[arg(long)]
+    pub(super) pin_sqlite: bool,
     /// Hand the state over to each new version, without a replay. `decree dev` starts one at SIGHUP. Needs
     /// snapshot.http or snapshot.volume
     ///

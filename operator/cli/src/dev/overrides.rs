@@ -26,6 +26,7 @@ pub(super) fn are_set(options: &SpecFlags) -> bool {
         || state_check.is_some()
         || options.handover
         || options.first_pod
+        || options.pin_sqlite
         || options.key.is_some()
         || options.concurrency.is_some()
         || extends_lists
@@ -72,11 +73,10 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
         extend(&mut class["app"]["stateCheckIgnore"], &options.state_check_ignore);
     }
     if !options.snapshot_exclude.is_empty() {
-        ensure!(
-            class.pointer("/snapshot/volume").is_some_and(Value::is_object),
-            "--snapshot-exclude needs a class with snapshot.volume. In decree dev, pass --state-in-dir."
-        );
-        extend(&mut class["snapshot"]["volume"]["exclude"], &options.snapshot_exclude);
+        extend(&mut snapshot_volume(class, "--snapshot-exclude")?["exclude"], &options.snapshot_exclude);
+    }
+    if options.pin_sqlite {
+        snapshot_volume(class, "--pin-sqlite")?["pinSqlite"] = json!(true);
     }
     if let Some(limit) = options.concurrency {
         let mode = if class["replicate"].is_object() { "replicate" } else { "apply" };
@@ -108,6 +108,14 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The class's `snapshot.volume`, which `flag` needs.
+fn snapshot_volume<'a>(class: &'a mut Value, flag: &str) -> Result<&'a mut Value> {
+    let volume = class.pointer_mut("/snapshot/volume").filter(|volume| volume.is_object());
+    volume.ok_or_else(|| {
+        anyhow::anyhow!("{flag} needs a class with snapshot.volume. In decree dev, pass --state-in-dir.")
+    })
 }
 
 /// Applies `--allow-direct` to every class of `spec` that has a hook.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::session::Session;
 use crate::support::{client, run, start};
-use crate::wait::{wait_no_processes, wait_output};
+use crate::wait::{wait_equal_files, wait_for, wait_no_processes, wait_output};
 
 const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/shop.py");
 const RULE: &str = "--replicate=POST /";
@@ -81,4 +81,21 @@ fn a_worker_that_is_replaced_behind_the_socket_is_reported_and_rebuilt_without_a
     );
     session.settled().unwrap();
     assert_eq!(session.output().matches("has lost state").count(), 1);
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn a_pin_changes_no_write_but_reveals_a_command_that_runs_a_checkpoint() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = [RULE, "--state-in-dir", "--pin-sqlite", "python3", SHOP, "wal", "{dir}/shop.db"];
+    let session = start(directory.path(), &flags);
+    order(&session);
+    wait_equal_files(&session);
+    assert!(!session.output().contains("DIVERGED"), "{}", session.output());
+    let mut id = 1;
+    wait_for("a checkpoint to differ", || {
+        id += 1;
+        session.write("POST", "/checkpoint", &id.to_string(), "")?;
+        Ok(session.output().contains("DIVERGED"))
+    });
 }

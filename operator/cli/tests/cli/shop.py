@@ -4,6 +4,7 @@
 | --- | --- |
 | `pooled` | Keeps the database open |
 | `per-request` | Opens it for each request |
+| `wal` | Keeps it open in WAL mode. `POST /checkpoint` fails if a checkpoint is busy. |
 | `prefork` | Serves from a worker process, which `GET /recycle` replaces behind the same socket |
 """
 
@@ -29,8 +30,8 @@ class Shop(BaseHTTPRequestHandler):
     def log_message(self, *_):
         pass
 
-    def reply(self):
-        self.send_response(200)
+    def reply(self, status=200):
+        self.send_response(status)
         self.send_header("Content-Length", "0")
         self.end_headers()
 
@@ -45,7 +46,8 @@ class Shop(BaseHTTPRequestHandler):
         else:
             with closing(connect()) as database:
                 database.execute("insert into orders default values")
-        self.reply()
+        is_busy = self.path == "/checkpoint" and self.pool.execute("pragma wal_checkpoint(full)").fetchone()[0]
+        self.reply(409 if is_busy else 200)
 
 
 server = HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Shop)
@@ -53,4 +55,6 @@ while MODE == "prefork" and os.fork():
     os.wait()
 if MODE != "per-request":
     Shop.pool = connect()
+if MODE == "wal":
+    Shop.pool.executescript("pragma journal_mode = wal; pragma busy_timeout = 0")
 server.serve_forever()

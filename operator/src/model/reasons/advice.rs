@@ -156,6 +156,9 @@ rows! {
     SkipRefused [Warning]
         "The command in `decree.dev/skip` cannot be skipped."
         "Fix the application instead, and remove the annotation.";
+    SnapshotPauseLong [SharedCondition]
+        "The last snapshot of a volume paused commands for a second or more."
+        "Keep SQLite in WAL mode, and consider `snapshot.volume.pinSqlite`.";
     SnapshotsMoving [Relayed, Warning]
         "New agents still depend on the snapshots in a previous bucket."
         "Keep that bucket and its credentials until the move ends.";

@@ -34,7 +34,8 @@ pub(super) enum DraftState {
 }
 
 impl Draft {
-    /// Adds the vote and the state check that went into it. Blocks while a spooled export is compressed.
+    /// Adds the vote and the state check that went into it. Blocks while a spooled export is compressed, or a pinned
+    /// database is copied.
     pub(super) fn complete(
         self,
         vote: Vote,
@@ -52,7 +53,10 @@ impl Draft {
             return Err(Error::failed("the application's state changed without a command"));
         }
         let state = match state {
-            DraftState::Captured(state) => state,
+            DraftState::Captured(state) => {
+                state.release_pins()?;
+                state
+            }
             DraftState::Exported(spool, StateHeaders { content_type, length, .. }) => {
                 CapturedState::Copied(AppState::Http {
                     part: spool.finish()?.finish()?,

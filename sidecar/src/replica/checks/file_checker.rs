@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -13,7 +14,8 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::error::{Error, blocking};
 use crate::snapshot::files::outline::Outline;
 use crate::snapshot::files::{self, FileState, Files, Memo, Scope, memo, stamp};
-use crate::snapshot::kept::Frozen;
+use crate::snapshot::kept::{Frozen, Pinning};
+use crate::snapshot::volume::content::{Fingerprints, fingerprints};
 
 #[derive(Debug)]
 pub(crate) struct FileChecker {
@@ -51,6 +53,15 @@ impl FileChecker {
         self.snapshots.kept().is_ok_and(|kept| kept.is_busy())
     }
 
+    /// Whether a check or a snapshot still holds a database's locks.
+    pub(super) fn is_pinned(&self) -> bool {
+        self.snapshots.kept().is_ok_and(|kept| kept.is_pinned())
+    }
+
+    pub(super) fn take_pin_time(&self) -> Duration {
+        self.snapshots.kept().map(|kept| kept.take_pin_time()).unwrap_or_default()
+    }
+
     /// Starts to fill the kept copy, so that the first pause need not.
     pub(super) fn warm(&self) {
         if let Ok(kept) = self.snapshots.kept() {
@@ -69,21 +80,27 @@ impl FileChecker {
         self.last = None;
     }
 
-    /// Notes that the volume holds exactly the files that had `hash`.
-    pub(super) async fn restored(&mut self, hash: String) -> Result<(), Error> {
+    /// Notes that the volume holds exactly the files that had `hash`. It reads them unless `files` describes them.
+    pub(super) async fn restored(&mut self, hash: String, files: Option<Fingerprints>) -> Result<(), Error> {
         let root = self.root.clone();
         let scope = self.scope.clone();
         let area = self.snapshots.staging()?.clone();
-        let memo = blocking(move || Ok(Memo::of_restored(&root, &scope, &area.create()?, hash)?)).await?;
+        let memo = blocking(move || {
+            let files = files.map_or_else(|| fingerprints(&root, &scope.excluded), Ok)?;
+            Ok(Memo::of_restored(&root, &files, &scope, &area.create()?, hash)?)
+        })
+        .await?;
         self.restored = Some(memo.outline());
         self.memo = Arc::new(Mutex::new(memo));
         Ok(())
     }
 
     /// Does the part of a check for which commands must wait. `frozen` is a snapshot's copy at the same position.
+    /// If the check `finishes_late`, it may pin databases.
     pub(super) async fn read(
         &mut self,
         occasion: Occasion,
+        finishes_late: bool,
         frozen: Option<Frozen>,
         earlier: Option<Earlier>,
     ) -> Result<Hashing, Error> {
@@ -103,18 +120,26 @@ impl FileChecker {
         self.last = frozen.is_none().then(|| (stamps, result.clone()));
         let hashing = match frozen {
             Some(frozen) => self.hash_later(frozen, earlier)?,
-            None => self.read_volume(occasion, earlier).await?,
+            None => {
+                let pinning = if finishes_late { self.snapshots.pinning() } else { None };
+                self.read_volume(occasion, pinning, earlier).await?
+            }
         };
         Ok(Box::new(move || hashing().map(|state| result.get_or_init(|| state).clone())))
     }
 
-    async fn read_volume(&mut self, occasion: Occasion, earlier: Option<Earlier>) -> Result<Hashing, Error> {
+    async fn read_volume(
+        &mut self,
+        occasion: Occasion,
+        pinning: Option<Pinning>,
+        earlier: Option<Earlier>,
+    ) -> Result<Hashing, Error> {
         if self.restored.take().is_some()
             && let Some(state) = self.recall().await
         {
             return Ok(known(state.into()));
         }
-        if let Some(frozen) = self.freeze(occasion).await {
+        if let Some(frozen) = self.freeze(occasion, pinning).await {
             return self.hash_later(frozen, earlier);
         }
         let root = self.root.clone();
@@ -132,17 +157,23 @@ impl FileChecker {
         let root = self.root.clone();
         let scope = self.scope.clone();
         let memo = self.memo.clone();
-        blocking(move || Ok(memo.lock().recall(&root, &scope)?)).await.ok()?
+        let kept = self.snapshots.kept().ok()?.clone();
+        let recalled = blocking(move || {
+            let files = kept.fingerprints(&root, &scope.excluded);
+            let files = files.map_or_else(|| fingerprints(&root, &scope.excluded), Ok)?;
+            Ok(memo.lock().recall(&root, &files, &scope))
+        });
+        recalled.await.ok()?
     }
 
-    async fn freeze(&self, occasion: Occasion) -> Option<Frozen> {
+    async fn freeze(&self, occasion: Occasion, pinning: Option<Pinning>) -> Option<Frozen> {
         if self.is_busy() && !occasion.is_for_snapshot() {
             return None;
         }
         let ignored = self.scope.ignored.clone();
         let kept = self.snapshots.kept().ok()?;
-        let frozen =
-            kept.capture(&self.root, &self.scope.excluded, move |path| memo::is_unread(path, &ignored));
+        let frozen = kept
+            .capture(&self.root, &self.scope.excluded, pinning, move |path| memo::is_unread(path, &ignored));
         // The file that keeps changing may belong to a store that is not compared.
         frozen
             .await
@@ -155,7 +186,8 @@ impl FileChecker {
         let memo = self.memo.clone();
         let staging = self.snapshots.staging()?.create()?;
         Ok(Box::new(move || {
-            let hashed = memo.lock().hash_copy(frozen.root(), &frozen.fingerprints(), &scope, &staging);
+            let fingerprints = frozen.fingerprints().map_err(|error| error.to_string())?;
+            let hashed = memo.lock().hash_copy(frozen.root(), &fingerprints, &scope, &staging);
             let files = Files { root: frozen.root(), staging: &staging, is_live: false };
             hashed.map(|state| classify(state, earlier, files, &scope)).map_err(|error| {
                 // The fault may be the copy's.

@@ -39,6 +39,7 @@ use crate::replica::status::publisher::Writer;
 use crate::snapshot::files::Scope;
 use crate::snapshot::kept::Frozen;
 use crate::snapshot::staging::StagingArea;
+use crate::snapshot::volume::content::Fingerprints;
 use crate::util::background::{Finished, Job};
 
 /// After reading a volume, an idle agent pauses this many times as long, so that few commands wait for a check.
@@ -279,11 +280,11 @@ impl StateChecks {
 
     /// Notes that the volume was restored from a snapshot with this `state`, and that the application has not started.
     /// For as long as no byte changes, checks then read no rows.
-    pub(crate) async fn restored(&mut self, state: &StateHash) {
+    pub(crate) async fn restored(&mut self, state: &StateHash, fingerprints: Option<Fingerprints>) {
         if state.path == file_state::VOLUME
             && self.compares_files()
             && let Some(files) = self.files()
-            && let Err(error) = files.restored(state.hash.clone()).await
+            && let Err(error) = files.restored(state.hash.clone(), fingerprints).await
         {
             tracing::info!(%error, "cannot read the restored volume; its check will hash every row");
         }
@@ -361,6 +362,7 @@ impl StateChecks {
         frozen: Option<Frozen>,
         area: Option<StagingArea>,
     ) -> Option<Check> {
+        let finishes_late = self.finishes_late(occasion);
         let checker = self.checker.as_mut()?;
         let path = checker.path()?;
         let expected =
@@ -368,9 +370,10 @@ impl StateChecks {
         let earlier = expected.map(|expected| expected.earlier.clone());
         let started = Instant::now();
         let hashing = match &mut checker.files {
-            Some(files) if path == file_state::VOLUME => {
-                files.read(occasion, frozen, earlier.clone()).await.map_err(|error| error.to_string())
-            }
+            Some(files) if path == file_state::VOLUME => files
+                .read(occasion, finishes_late, frozen, earlier.clone())
+                .await
+                .map_err(|error| error.to_string()),
             _ => checker.request(&path, &self.ignored, area).await,
         };
         self.cost = Cost { pause: started.elapsed(), work: Duration::ZERO };
@@ -395,6 +398,16 @@ impl StateChecks {
         self.late = Some(late);
     }
 
+    /// Cancels the background job if it is still copying a pinned database, which can take minutes. The comparison of a
+    /// replay is never canceled, because no later check would repeat it.
+    pub(crate) fn cancel_pin(&mut self) {
+        let compares_replay = self.open.as_ref().is_some_and(|open| open.recorded.is_some());
+        if !compares_replay && self.files().is_some_and(|files| files.is_pinned()) {
+            self.late = None;
+            self.open = None;
+        }
+    }
+
     pub(super) fn job(&mut self) -> Option<&mut Job<Option<Checked>>> {
         self.late.as_mut().map(|late| &mut late.job)
     }
@@ -403,9 +416,11 @@ impl StateChecks {
     pub(super) fn take_late(&mut self) -> Option<LateResult> {
         let finished = self.job()?.take()?;
         let LateCheck { pause, activity, .. } = self.late.take()?;
+        // A pin holds up the application's checkpoints, also while it waits for the disk.
+        let pin_time = self.files().map(|files| files.take_pin_time()).unwrap_or_default();
         Some(match finished {
             Ok(Finished { output, cpu_time }) => {
-                LateResult { checked: output, cost: Cost { pause, work: cpu_time }, activity }
+                LateResult { checked: output, cost: Cost { pause, work: cpu_time + pin_time }, activity }
             }
             Err(error) => {
                 let checked = self.path().map(|path| Checked::failed(path, error.to_string()));

@@ -25,6 +25,7 @@ use crate::replica::status::Halts;
 use crate::replica::status::publisher::Writer;
 use crate::replica::values::Values;
 use crate::replica::{diagnosis, journal};
+use crate::snapshot::blocks::restore::Restored;
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::error::{Error, blocking};
@@ -74,8 +75,8 @@ pub(super) async fn release_empty_volume(context: &Context) -> Result<(), Halt> 
 /// A snapshot's verified parts. If it has a volume's files, those are in place.
 pub(super) struct Fetched {
     staging: Staging,
-    /// How much of the volume had to be written. An archive is extracted in full.
-    written_bytes: Option<u64>,
+    /// Set if the files were restored from blocks.
+    volume: Option<Restored>,
     started: Instant,
 }
 
@@ -88,14 +89,12 @@ impl Fetched {
     ) -> Result<Self, Error> {
         let started = Instant::now();
         let staging = access.snapshots.stage(snapshot).await?;
-        let mut written_bytes = None;
+        let mut restored = None;
         if snapshot.manifest.state.is_volume() {
             let volume = context.volume.clone().ok_or_else(|| Error::failed("the pod has no volume"))?;
-            let restored = access.snapshots.restore_volume(snapshot, volume).await?;
-            let has_blocks = matches!(snapshot.manifest.state, AppState::Blocks(_));
-            written_bytes = has_blocks.then_some(restored.written_bytes);
+            restored = access.snapshots.restore_volume(snapshot, volume).await?;
         }
-        Ok(Self { staging, written_bytes, started })
+        Ok(Self { staging, volume: restored, started })
     }
 }
 
@@ -155,15 +154,20 @@ impl Installation<'_> {
             }
         })?;
         self.adopt(values, commands)?;
+        let restored = self.fetched.volume.take();
+        let written_bytes = restored.as_ref().map(|restored| restored.effort.written_bytes);
         if let Some(volume) = self.context.volume.as_ref().filter(|volume| !volume.is_released()) {
             // If the application's start changes no byte, the next check then need not hash any rows.
             if let Some(hash) = &values.state_hash {
-                self.pipeline.checks.state.restored(hash).await;
+                self.pipeline
+                    .checks
+                    .state
+                    .restored(hash, restored.map(|restored| restored.fingerprints))
+                    .await;
             }
             volume.release().map_err(|error| Halt::Local(diagnosis::volume_unusable(&error)))?;
         }
         let position = manifest.id.position;
-        let written_bytes = self.fetched.written_bytes;
         let took = self.fetched.started.elapsed();
         tracing::info!(%position, bytes = manifest.bytes(), written_bytes, ?took, "restored a snapshot");
         Ok(())

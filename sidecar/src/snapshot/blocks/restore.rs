@@ -18,15 +18,25 @@ use crate::snapshot::hashed_file::CHUNK_BYTES;
 use crate::snapshot::manifest::Blocks;
 use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::staging::Staging;
-use crate::snapshot::volume::content::{BLOCK_BYTES, BlockReader, Key, block_length, clear_block};
+use crate::snapshot::volume::content::{
+    BLOCK_BYTES, BlockReader, Fingerprint, Fingerprints, Key, block_length, clear_block, insert_fingerprint,
+};
 use crate::snapshot::volume::layout::Layout;
 
 /// The missing runs that are collected before their packs are fetched. This bounds the memory.
 const MAX_RUNS: usize = 1 << 16;
 
+/// The result of a restore.
+#[derive(Debug)]
+pub(crate) struct Restored {
+    pub(crate) effort: Effort,
+    /// What a read of the directory would now find.
+    pub(crate) fingerprints: Fingerprints,
+}
+
 /// What a restore had to do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Restored {
+pub(crate) struct Effort {
     pub(crate) kept_bytes: u64,
     pub(crate) written_bytes: u64,
     /// The compressed size of the packs or the archive.
@@ -55,12 +65,15 @@ pub(crate) fn restore(
         cancel,
         missing: BTreeMap::new(),
         runs: 0,
-        restored: Restored::default(),
+        effort: Effort::default(),
+        root,
+        contents: Fingerprints::new(),
     };
     while let Some(entry) = index.entry()? {
         check(cancel)?;
         if let Some(file) = layout.place(&entry).map_err(|error| failed_at(entry.path(), &error))? {
-            let target = Target { path: root.join(entry.path()).into(), length: entry.length() };
+            let target = Target { path: entry.path().into(), length: entry.length() };
+            content.contents.insert(entry.path().to_owned(), Fingerprint::new(&entry).0);
             content.compare(&mut reader, &mut index, &file, &target)?;
         }
     }
@@ -68,11 +81,14 @@ pub(crate) fn restore(
     content.write_missing()?;
 
     let mut index = open_index()?;
+    let mut fingerprints = Fingerprints::new();
     while let Some(entry) = index.entry()? {
         check(cancel)?;
         layout.set_metadata(&entry).map_err(|error| failed_at(entry.path(), &error))?;
+        let fingerprint = content.contents.remove(entry.path()).unwrap_or(Fingerprint::new(&entry).0);
+        insert_fingerprint(&mut fingerprints, &entry, fingerprint);
     }
-    Ok(content.restored)
+    Ok(Restored { effort: content.effort, fingerprints })
 }
 
 pub(crate) fn cancelled() -> Error {
@@ -88,6 +104,7 @@ fn failed_at(path: &Path, error: &io::Error) -> Error {
 }
 
 struct Target {
+    /// Relative to the directory.
     path: Rc<Path>,
     length: u64,
 }
@@ -114,7 +131,10 @@ struct Content<'a> {
     /// By pack, in the order of their offsets in it.
     missing: BTreeMap<u16, Vec<Run>>,
     runs: usize,
-    restored: Restored,
+    effort: Effort,
+    root: &'a Path,
+    /// The fingerprint of each file, from the blocks that are known to be right so far.
+    contents: Fingerprints,
 }
 
 impl Content<'_> {
@@ -130,11 +150,13 @@ impl Content<'_> {
             file.set_len(target.length)?;
         }
         let compared = target.length.min(existing.next_multiple_of(BLOCK_BYTES));
+        let mut kept = Fingerprint(0);
         reader.read(file, compared, |number, bytes| {
             check(self.cancel)?;
             while let Some(block) = index.block_up_to(number)? {
                 if block.number == number && block.hash == index::hash(&self.key, bytes) {
-                    self.restored.kept_bytes += bytes.len() as u64;
+                    self.effort.kept_bytes += bytes.len() as u64;
+                    kept.add(number, bytes);
                 } else {
                     self.add_missing(target, &block)?;
                 }
@@ -147,7 +169,15 @@ impl Content<'_> {
         while let Some(block) = index.block_up_to(u64::MAX)? {
             self.add_missing(target, &block)?;
         }
+        self.add_blocks(&target.path, kept);
         Ok(())
+    }
+
+    /// Adds the fingerprint of some of a file's blocks. A fingerprint is a sum, so their order does not matter.
+    fn add_blocks(&mut self, path: &Path, blocks: Fingerprint) {
+        if let Some(fingerprint) = self.contents.get_mut(path) {
+            *fingerprint = fingerprint.wrapping_add(blocks.0);
+        }
     }
 
     fn add_missing(&mut self, target: &Target, block: &Block) -> Result<(), Error> {
@@ -178,10 +208,11 @@ impl Content<'_> {
         while let Some((id, runs)) = self.missing.pop_first() {
             let pack = blocks.packs.iter().find(|pack| pack.id == id).ok_or_else(mismatch)?;
             let mut from = (self.fetch)(&pack.part)?;
-            self.restored.fetched_bytes += pack.part.bytes;
+            self.effort.fetched_bytes += pack.part.bytes;
             let mut offset = 0;
             for runs in runs.chunk_by(|a, b| Rc::ptr_eq(&a.path, &b.path)) {
-                let file = OpenOptions::new().write(true).open(&runs[0].path)?;
+                let file = OpenOptions::new().write(true).open(self.root.join(&runs[0].path))?;
+                let mut written = Fingerprint(0);
                 for run in runs {
                     let bytes = &mut buffer[..run.length as usize];
                     io::copy(&mut from.by_ref().take(run.pack_offset - offset), &mut io::sink())?;
@@ -194,8 +225,14 @@ impl Content<'_> {
                     }
                     file.write_all_at(bytes, run.file_offset)
                         .map_err(|error| failed_at(&run.path, &error))?;
-                    self.restored.written_bytes += run.length;
+                    self.effort.written_bytes += run.length;
+                    for (number, block) in
+                        (run.file_offset / BLOCK_BYTES..).zip(bytes.chunks(BLOCK_BYTES as usize))
+                    {
+                        written.add(number, block);
+                    }
                 }
+                self.add_blocks(&runs[0].path, written);
             }
         }
         Ok(())

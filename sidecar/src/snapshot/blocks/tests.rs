@@ -11,7 +11,7 @@ use super::base::without_wasteful_packs;
 use super::index::IndexWriter;
 use super::index::tests::entry;
 use super::pack::Packing;
-use super::restore::{Restored, restore};
+use super::restore::{Effort, restore};
 use crate::snapshot::error::Error;
 use crate::snapshot::ignored::Ignored;
 use crate::snapshot::kept::KeptCopy;
@@ -57,16 +57,18 @@ impl Chain {
     }
 
     /// Fails once it needs more than `packs`.
-    fn try_restore(&self, blocks: &Blocks, into: &Path, mut packs: usize) -> Result<Restored, Error> {
+    fn try_restore(&self, blocks: &Blocks, into: &Path, mut packs: usize) -> Result<Effort, Error> {
         let staging = &self.packing.staging;
         let mut fetch = |part: &Part| {
             packs = packs.checked_sub(1).ok_or_else(|| Error::failed("interrupted"))?;
             Ok(PartReader::open(staging, part)?)
         };
-        restore(into, blocks, staging, &mut fetch, &CancellationToken::new())
+        let restored = restore(into, blocks, staging, &mut fetch, &CancellationToken::new())?;
+        assert_eq!(restored.fingerprints, fingerprints(into, &Ignored::default()).unwrap());
+        Ok(restored.effort)
     }
 
-    fn restore(&self, blocks: &Blocks) -> Restored {
+    fn restore(&self, blocks: &Blocks) -> Effort {
         let restored = self.try_restore(blocks, &self.target, usize::MAX).unwrap();
         assert_eq!(describe(&self.target), describe(&self.source));
         restored
@@ -84,9 +86,9 @@ async fn a_restored_tree_equals_its_original_whatever_the_directory_held() {
         let nothing = Ignored::default();
         for step in 0..8 {
             random.change(&chain.source, &chain.outside, 12);
-            let frozen = kept.capture(&chain.source, &nothing, |_| false).await.unwrap().unwrap();
+            let frozen = kept.capture(&chain.source, &nothing, None, |_| false).await.unwrap().unwrap();
             for root in [chain.source.as_path(), frozen.root()] {
-                assert_eq!(frozen.fingerprints(), fingerprints(root, &nothing).unwrap());
+                assert_eq!(frozen.fingerprints().unwrap(), fingerprints(root, &nothing).unwrap());
             }
             let from_copy = chain.packing.pack_frozen(&frozen).unwrap();
             let empty = TempDir::new().unwrap();
@@ -120,12 +122,12 @@ fn only_changed_blocks_are_stored_fetched_and_written() {
     let fetched_bytes = second.packs[1].part.bytes;
     assert_eq!(
         chain.restore(&second),
-        Restored { kept_bytes: 253 * 4096, written_bytes: 3 * 4096, fetched_bytes }
+        Effort { kept_bytes: 253 * 4096, written_bytes: 3 * 4096, fetched_bytes }
     );
 
     chain.packing.base = None;
     let other_chain = chain.pack();
-    assert_eq!(chain.restore(&other_chain), Restored { kept_bytes: 1 << 20, ..Restored::default() });
+    assert_eq!(chain.restore(&other_chain), Effort { kept_bytes: 1 << 20, ..Effort::default() });
 }
 
 #[test]

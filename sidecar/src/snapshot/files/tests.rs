@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use super::rows::first_row_difference;
 use super::*;
+use crate::snapshot::volume::content::fingerprints;
 
 const USERS: &str = "CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT, seen INTEGER);";
 
@@ -48,7 +49,7 @@ impl Volume {
     }
 
     fn fingerprints(&self) -> Fingerprints {
-        content::fingerprints(self.0.path(), &Ignored::default()).unwrap()
+        fingerprints(self.0.path(), &Ignored::default()).unwrap()
     }
 
     /// Hashes the volume as a copy with these fingerprints. Nothing can be staged unless it `has_room`.
@@ -293,12 +294,13 @@ fn a_restored_volume_is_recognized_until_the_application_writes_to_it() {
     let expected = volume.state(&[]).unwrap();
     let scratch = tempfile::tempdir().unwrap();
     let staging = StagingArea::new(scratch.path(), None).create().unwrap();
-    let memo = Memo::of_restored(root, &scope, &staging, expected.hash.clone()).unwrap();
+    let files = || fingerprints(root, &scope.excluded).unwrap();
+    let memo = Memo::of_restored(root, &files(), &scope, &staging, expected.hash.clone()).unwrap();
     let connection = volume.connect();
     connection.execute_batch("SELECT * FROM users").unwrap();
-    assert_eq!(memo.recall(root, &scope).unwrap(), Some(expected));
+    assert_eq!(memo.recall(root, &files(), &scope), Some(expected));
     connection.execute_batch("INSERT INTO users VALUES (1, 'a', 1)").unwrap();
-    assert_eq!(memo.recall(root, &scope).unwrap(), None);
+    assert_eq!(memo.recall(root, &files(), &scope), None);
 }
 
 #[test]
@@ -369,7 +371,9 @@ fn only_adds_to(tables: &str, change: impl Fn(&Volume)) -> bool {
     let staging = &StagingArea::new(scratch.path(), None).create().unwrap();
     let earlier = volume.state(&[]).unwrap();
     assert_eq!(
-        Memo::of_restored(root, &scope, staging, earlier.hash.clone()).unwrap().outline(),
+        Memo::of_restored(root, &Fingerprints::new(), &scope, staging, earlier.hash.clone())
+            .unwrap()
+            .outline(),
         earlier.outline
     );
     change(&volume);

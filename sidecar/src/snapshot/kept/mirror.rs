@@ -11,9 +11,12 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::pin::{MAX_PINS, Pin, Pinning};
 use crate::snapshot::hashed_file::CHUNK_BYTES;
 use crate::snapshot::ignored::Ignored;
-use crate::snapshot::volume::content::{BLOCK_BYTES, BlockReader, Fingerprint, clear_block};
+use crate::snapshot::volume::content::{
+    BLOCK_BYTES, BlockReader, Fingerprint, Fingerprints, clear_block, insert_fingerprint,
+};
 use crate::snapshot::volume::entry::{Entry, Kind, as_path};
 use crate::snapshot::volume::folder::remove;
 use crate::snapshot::volume::walk::walk;
@@ -22,6 +25,8 @@ use crate::snapshot::volume::walk::walk;
 const MAX_MEMORY_BYTES: u64 = 32 << 20;
 /// The memory for one entry, without its path and hashes.
 const ENTRY_BYTES: u64 = 192;
+/// The blocks of a pinned database that are read between two checks of the pin's bounds.
+const BOUNDS_BLOCKS: u64 = 256;
 
 /// After a failed update, it no longer describes its directory and must be dropped.
 pub(super) struct Mirror {
@@ -33,8 +38,28 @@ pub(super) struct Mirror {
 pub(super) struct Copied {
     pub(super) entry: Entry,
     pub(super) fingerprint: u128,
+    /// The length of the copy. That of a pinned database lags behind its entry, as its content does.
+    length: u64,
     /// The hash of each block, or 0 if it holds only zeros.
     hashes: Vec<u64>,
+}
+
+/// What one update reads.
+#[derive(Clone, Copy)]
+pub(super) struct Pass<'a> {
+    pub(super) volume: &'a Path,
+    pub(super) excluded: &'a Ignored,
+    /// Skips the files whose metadata is unchanged. That misses a write through a memory map.
+    pub(super) trusts_times: bool,
+    /// Skips the databases that it can pin.
+    pub(super) pinning: Option<Pinning>,
+}
+
+impl<'a> Pass<'a> {
+    /// A pass that reads every byte.
+    pub(super) fn new(volume: &'a Path, excluded: &'a Ignored) -> Self {
+        Self { volume, excluded, trusts_times: false, pinning: None }
+    }
 }
 
 impl fmt::Debug for Mirror {
@@ -79,18 +104,19 @@ impl Mirror {
     }
 
     /// Reads the volume once, and passes each path that has changed to `changed`. Keeps the copy's size in `bytes`.
+    /// Returns the databases that are left to [`Self::copy_pinned`].
     pub(super) fn update(
         &mut self,
-        volume: &Path,
-        excluded: &Ignored,
+        pass: Pass<'_>,
         max_bytes: u64,
         bytes: &AtomicU64,
         changed: &mut dyn FnMut(&Path),
-    ) -> io::Result<()> {
+    ) -> io::Result<Vec<Pin>> {
         let mut usage = Usage::default();
+        let unvisited = self.copies.len();
         let mut update =
-            Update { unvisited: self.copies.len(), mirror: self, reader: BlockReader::new(), changed };
-        let vanished = walk(volume, excluded, &mut |entry, file| {
+            Update { mirror: self, pass, unvisited, reader: BlockReader::new(), pins: Vec::new(), changed };
+        let vanished = walk(pass.volume, pass.excluded, &mut |entry, file| {
             usage.add(entry, max_bytes)?;
             bytes.fetch_max(usage.disk, Ordering::Relaxed);
             update.visit(entry, file)
@@ -100,15 +126,50 @@ impl Mirror {
             (update.changed)(&path);
         }
         bytes.store(usage.disk, Ordering::Relaxed);
-        Ok(())
+        Ok(update.pins)
+    }
+
+    /// Copies a database that the last update has pinned, and reads it again to be sure that nothing else wrote to it.
+    /// The mirror stays valid if the job is canceled meanwhile.
+    pub(super) fn copy_pinned(
+        &mut self,
+        pin: &Pin,
+        check_bounds: &dyn Fn() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let entry = &pin.entry;
+        let copied = self.copies.iter_mut().find(|copied| copied.entry.path == entry.path);
+        let copied = copied.ok_or_else(|| pin.changed())?;
+        let mut reader = BlockReader::new();
+        let mut blocks = 0_u64;
+        let mut before_block = || {
+            blocks += 1;
+            if blocks % BOUNDS_BLOCKS == 1 { check_bounds() } else { Ok(()) }
+        };
+        copied.copy_blocks(&mut reader, entry, pin.file(), &self.root, &mut before_block)?;
+        let mut again = Fingerprint::new(entry);
+        reader.read(pin.file(), entry.length(), |number, block| {
+            again.add(number, block);
+            before_block()
+        })?;
+        if again.0 == copied.fingerprint { pin.check_unchanged() } else { Err(pin.changed()) }
+    }
+
+    pub(super) fn fingerprints(&self) -> Fingerprints {
+        let mut fingerprints = Fingerprints::new();
+        for copied in &self.copies {
+            insert_fingerprint(&mut fingerprints, &copied.entry, copied.fingerprint);
+        }
+        fingerprints
     }
 }
 
 /// Takes the old entries from the front of the mirror's queue, and adds the new ones at its back.
 struct Update<'a> {
     mirror: &'a mut Mirror,
+    pass: Pass<'a>,
     unvisited: usize,
     reader: BlockReader,
+    pins: Vec<Pin>,
     changed: &'a mut dyn FnMut(&Path),
 }
 
@@ -141,6 +202,10 @@ impl Update<'_> {
         self.remove_while(|old| !is_same(old) && old.path() <= entry.path())?;
         let old = self.take_if(is_same);
         let version = old.as_ref().map(|old| old.entry.version(old.fingerprint));
+        // SQLite writes this small file through a memory map.
+        let is_trusted = self.pass.trusts_times
+            && !entry.path.ends_with(b"-shm")
+            && old.as_ref().is_some_and(|old| old.entry == *entry);
         let path = self.mirror.root.join(entry.path());
         let mut copied = match old {
             Some(old) => old,
@@ -160,13 +225,16 @@ impl Update<'_> {
                             .set_len(*length)?;
                     }
                 }
-                Copied { entry: entry.clone(), fingerprint: Fingerprint::new(entry).0, hashes: Vec::new() }
+                let fingerprint = Fingerprint::new(entry).0;
+                Copied { entry: entry.clone(), fingerprint, length: entry.length(), hashes: Vec::new() }
             }
         };
         if is_file(entry)
             && let Some(file) = file
+            && !self.pin(entry, &file)
+            && !is_trusted
         {
-            self.copy_blocks(entry, &file, &mut copied, path)?;
+            copied.copy_blocks(&mut self.reader, entry, &file, &self.mirror.root, &mut || Ok(()))?;
         }
         if copied.entry != *entry {
             copied.entry = entry.clone();
@@ -178,33 +246,59 @@ impl Update<'_> {
         Ok(())
     }
 
+    /// Returns whether the file is a database that is now pinned.
+    fn pin(&mut self, entry: &Entry, file: &File) -> bool {
+        if let Some(pinning) = self.pass.pinning
+            && self.pins.len() < MAX_PINS
+            && let Some(pin) = Pin::take(self.pass.volume, entry, file, pinning)
+        {
+            self.pins.push(pin);
+            return true;
+        }
+        false
+    }
+}
+
+impl Copied {
+    /// Makes the copy under `root` equal to `from`. If only a read fails, the hashes still describe the copy.
     fn copy_blocks(
         &mut self,
+        reader: &mut BlockReader,
         entry: &Entry,
         from: &File,
-        copied: &mut Copied,
-        path: PathBuf,
+        root: &Path,
+        before_block: &mut dyn FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         let length = entry.length();
+        let path = root.join(entry.path());
         let mut to = BlockWriter { path, length, file: None, offset: 0, pending: Vec::new() };
-        if copied.entry.length() != length {
-            to.file()?.set_len(length)?;
-        }
-        let hashes = &mut copied.hashes;
+        let hashes = &mut self.hashes;
         hashes.resize(length.div_ceil(BLOCK_BYTES) as usize, 0);
         hashes.shrink_to_fit();
+        if self.length != length {
+            to.file()?.set_len(length)?;
+            // A block that was cut short no longer has its hash.
+            if length < self.length
+                && let Some(hash) = hashes.get_mut((length / BLOCK_BYTES) as usize)
+            {
+                *hash = u64::MAX;
+            }
+            self.length = length;
+        }
         let mut fingerprint = Fingerprint::new(entry);
         let mut next = 0;
-        self.reader.read(from, length, |number, block| {
+        let read = reader.read(from, length, |number, block| {
+            before_block()?;
             let index = number as usize;
             to.clear(next, &mut hashes[next..index])?;
             next = index + 1;
             let hash = fingerprint.add(number, block);
             if std::mem::replace(&mut hashes[index], hash) == hash { Ok(()) } else { to.write(number, block) }
-        })?;
-        to.clear(next, &mut hashes[next..])?;
-        copied.fingerprint = fingerprint.0;
-        to.flush()
+        });
+        to.flush()?;
+        read?;
+        self.fingerprint = fingerprint.0;
+        to.clear(next, &mut hashes[next..])
     }
 }
 

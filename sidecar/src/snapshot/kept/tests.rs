@@ -1,6 +1,7 @@
 //! Tests of the kept copy. Those of `blocks` also run it on random trees.
 
-use std::os::unix::fs::MetadataExt;
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use futures::FutureExt;
 use tempfile::TempDir;
@@ -27,7 +28,7 @@ impl Pod {
     }
 
     async fn capture(&self) -> Option<Frozen> {
-        self.kept.capture(self.volume.path(), &Ignored::default(), |_| false).await.unwrap()
+        self.kept.capture(self.volume.path(), &Ignored::default(), None, |_| false).await.unwrap()
     }
 
     fn is_copied(&self) -> bool {
@@ -39,14 +40,14 @@ impl Pod {
 async fn a_frozen_copy_stays_as_it_is_and_the_next_capture_trusts_no_time() {
     let pod = Pod::new();
     let frozen = pod.capture().await.unwrap();
-    let before = frozen.fingerprints();
+    let before = frozen.fingerprints().unwrap();
     overwrite(&pod.file, 5000, b"changed");
     let mut next = Box::pin(pod.capture());
     pod.kept.evict();
     assert!(pod.kept.is_busy() && (&mut next).now_or_never().is_none());
     assert!(fs::read(frozen.root().join("data")).unwrap() == noise(1, 1 << 20));
     drop(frozen);
-    assert_ne!(next.await.unwrap().fingerprints(), before);
+    assert_ne!(next.await.unwrap().fingerprints().unwrap(), before);
     assert!(pod.is_copied());
 }
 
@@ -64,10 +65,10 @@ async fn a_file_that_keeps_changing_is_named_unless_it_may_change_or_is_excluded
         }
     };
     let volume = pod.volume.path();
-    let error = pod.kept.capture(volume, &Ignored::default(), changing(false)).await.unwrap_err();
+    let error = pod.kept.capture(volume, &Ignored::default(), None, changing(false)).await.unwrap_err();
     assert!(error.to_string().starts_with("/access.log in the volume keeps changing"), "{error}");
-    assert!(pod.kept.capture(volume, &Ignored::default(), changing(true)).await.unwrap().is_some());
-    let frozen = pod.kept.capture(volume, &Ignored::new(&["/*.log".into()]), changing(false)).await;
+    assert!(pod.kept.capture(volume, &Ignored::default(), None, changing(true)).await.unwrap().is_some());
+    let frozen = pod.kept.capture(volume, &Ignored::new(&["/*.log".into()]), None, changing(false)).await;
     assert!(!frozen.unwrap().unwrap().root().join("access.log").exists());
 }
 
@@ -106,4 +107,16 @@ async fn a_damaged_copy_enters_no_snapshot_and_is_replaced() {
         (metadata.mode(), metadata.mtime(), fs::read(path).unwrap())
     });
     assert!(restored == original);
+}
+
+#[tokio::test]
+async fn a_warm_copy_gives_the_fingerprints_of_the_volume_as_it_is_now() {
+    let pod = Pod::new();
+    let nothing = Ignored::default();
+    assert_eq!(pod.kept.fingerprints(pod.volume.path(), &nothing), None);
+    pod.kept.warm(pod.volume.path(), &nothing).await;
+    overwrite(&pod.file, 5000, b"changed");
+    let expected = crate::snapshot::volume::content::fingerprints(pod.volume.path(), &nothing).unwrap();
+    assert_eq!(pod.kept.fingerprints(pod.volume.path(), &nothing), Some(expected));
+    assert!(pod.is_copied());
 }

@@ -44,7 +44,7 @@ impl Random {
         self.0
     }
 
-    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[self.number() as usize % items.len()]
     }
 

@@ -1,6 +1,7 @@
 //! From protocol level 21, states are hashed after commands have resumed, and slow checks and snapshots are spaced.
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use decree_wire::document::snapshots::Snapshots;
 use decree_wire::document::{Document, StateCheck};
@@ -45,9 +46,23 @@ fn take_snapshot(stores: &Stores, n: usize) {
 #[test]
 #[ignore = "is slow: cargo verify --full"]
 fn a_row_that_was_changed_behind_one_pods_back_enters_no_snapshot() {
+    a_changed_row_enters_no_snapshot(false);
+}
+
+#[test]
+#[ignore = "is slow: cargo verify --full"]
+fn a_changed_row_of_a_pinned_database_enters_no_snapshot() {
+    a_changed_row_enters_no_snapshot(true);
+}
+
+fn a_changed_row_enters_no_snapshot(is_pinned: bool) {
     let volumes = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let mut stores = Stores::new(3, |document| enable_late(document, &json!({"volume": {}})));
     stores.members.extend("fileChecks", json!({"a": DAY_MS}));
+    if is_pinned {
+        stores.members.extend("pinSqlite", json!(["a"]));
+        stores.members.extend("pinsAnySize", json!(true));
+    }
     for (member, volume) in stores.members.all.iter_mut().zip(&volumes) {
         member.environment =
             vec![("DECREE_VOLUME", volume.path().display().to_string()), ("DECREE_RESTART", "Pod".into())];
@@ -63,7 +78,20 @@ fn a_row_that_was_changed_behind_one_pods_back_enters_no_snapshot() {
     }
     stores.members.until_ready();
     stores.overwrite("k", 1);
+    if is_pinned {
+        databases[2].busy_timeout(Duration::ZERO).unwrap();
+        until("a pin holds up a checkpoint", || {
+            stores.overwrite("k", 1);
+            request_snapshot(&stores, 2);
+            // This changes no row.
+            databases[2].execute_batch("PRAGMA user_version = 0").unwrap();
+            databases[2].query_row("PRAGMA wal_checkpoint(FULL)", [], |row| row.get(0)).unwrap()
+        });
+        stores.overwrite("k", 1);
+    }
     take_snapshot(&stores, 2);
+    assert!(stores.snapshots(2)["pauseMs"].is_number() || is_pinned);
+    let saved = stores.snapshots(2)["saved"].take();
     let kept = stores.kept(2);
 
     databases[2].execute_batch("UPDATE accounts SET balance = 9 WHERE id = 150000").unwrap();
@@ -79,7 +107,7 @@ fn a_row_that_was_changed_behind_one_pods_back_enters_no_snapshot() {
     assert_eq!(stores.kept(2), kept);
     take_snapshot(&stores, 0);
     until("the dispute", || stores.has_trouble(2, "Disputed"));
-    assert_eq!(stores.snapshots(2)["saved"], 1);
+    assert_eq!(stores.snapshots(2)["saved"], saved);
 
     databases[2].execute_batch("UPDATE accounts SET balance = 1 WHERE id = 150000").unwrap();
     stores.overwrite("k", 1);

@@ -1,9 +1,10 @@
-//! Warns before a class's state outgrows the sidecar's volume or `rollout.timeout`. No I/O.
+//! Warns before a class's state outgrows the sidecar's volume or `rollout.timeout`, and of long pauses. No I/O.
 
 use std::time::Duration;
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::Agent as Class;
+use decree_operator::model::spellings::compares_files;
 use decree_wire::rollout::Rollout;
 use decree_wire::settings::BLOCKS_LEVEL;
 
@@ -23,25 +24,29 @@ const BLOCK_HANDOVER_RATE: u64 = 75 << 20;
 const WHOLE_HANDOVER_RATE: u64 = 25 << 20;
 /// The space that the kept copy of a volume leaves free.
 const COPY_RESERVE: u64 = 384 << 20;
+const LONG_PAUSE: Duration = Duration::from_secs(1);
 const SIZING_TABLE: &str = "docs/reference/limits.md#sizing";
 
 pub(super) fn check(engine: &DecisionEngine, agents: &[Agent]) -> Vec<Finding> {
     let classes = &engine.spec.agents;
     let volume = classes.iter().find_map(|class| check_volume(engine, class, agents));
     let timeout = classes.iter().find_map(|class| check_timeout(engine, class, agents));
-    volume.into_iter().chain(timeout).collect()
+    let pause = classes.iter().find_map(|class| check_pause(engine, class, agents));
+    volume.into_iter().chain(timeout).chain(pause).collect()
 }
 
 fn check_volume(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
     let needed = snapshot_space(engine, class, agents)?;
     let volumes = reports(class, agents).filter_map(|(pod, report)| Some((report.volume_bytes?, pod)));
     let (volume, pod) = volumes.min()?;
-    let for_snapshots = needed.saturating_mul(MARGIN.into());
+    // Without the kept copy, the volume check opens a temporary copy of each database.
+    let checked = if compares_files(engine, class) { state_size(class, agents).unwrap_or(0) } else { 0 };
+    let for_snapshots = needed.saturating_mul(MARGIN.into()).saturating_add(checked);
     let files = if has_blocks(engine, class) { state_size(class, agents).unwrap_or(0) } else { 0 };
     let with_copy = needed.saturating_add(copy_space(files, volume));
     let subject = format!("The sidecar's volume in pod {pod} has {}", size(volume));
     let message = if for_snapshots > volume {
-        format!("{subject}, and snapshots can take {}.", size(needed))
+        format!("{subject}, and snapshots can take {}.", size(needed.saturating_add(checked)))
     } else if with_copy > volume {
         format!(
             "{subject}. Without room to copy {} of files, snapshots pause commands for longer.",
@@ -96,6 +101,24 @@ fn check_timeout(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Op
             format!("Set the class's rollout.timeout to more than {advised:.0?}. See {SIZING_TABLE}."),
         )
     })
+}
+
+fn check_pause(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
+    let pause =
+        Duration::from_millis(reports(class, agents).filter_map(|(_, report)| report.pause_ms).max()?);
+    if pause < LONG_PAUSE || !has_blocks(engine, class) {
+        return None;
+    }
+    let fix = if engine.spec_additions().agent(&class.class).snapshot.volume.pin_sqlite == Some(true) {
+        "Only a SQLite database in WAL mode with an open connection is pinned, and the sidecar needs room for a copy."
+    } else {
+        "If the state is in SQLite, use WAL mode, and consider snapshot.volume.pinSqlite."
+    };
+    Some(Finding::warning(
+        "SnapshotPauseLong",
+        format!("The last snapshot of class {} paused its commands for {pause:.1?}.", class.class),
+        format!("{fix} See docs/how-to/snapshots.md#pin-a-sqlite-database."),
+    ))
 }
 
 /// What each pod of `class` reports about snapshots.
@@ -169,6 +192,32 @@ mod tests {
         let findings = check(&with_bucket, &[agent("a", 300, 1024, 0)]);
         assert!(findings[0].message.ends_with("pause commands for longer."), "{findings:?}");
         assert_eq!(reasons(&with_bucket, &[agent("a", 300, 2048, 0)]), "");
+    }
+
+    #[test]
+    fn the_volume_check_needs_room_for_the_uncompressed_state() {
+        let plain = engine(20, &json!({"s3": {"bucket": "b"}}), &Value::Null);
+        let mut checked = json!(plain);
+        checked["spec"]["agents"][0]["app"]["volumeCheck"] = json!({});
+        let checked = from_value(checked).unwrap();
+        assert_eq!(reasons(&plain, &[agent("a", 400, 1024, 0)]), "");
+        assert_eq!(reasons(&checked, &[agent("a", 400, 1024, 0)]), "SidecarVolumeSmall");
+        assert_eq!(reasons(&checked, &[agent("a", 400, 2048, 0)]), "");
+    }
+
+    #[test]
+    fn a_long_pause_is_reported_with_wal_mode_until_a_snapshot_is_quick() {
+        let engine = engine(21, &json!({}), &Value::Null);
+        let paused = |pause_ms: u64| {
+            let status = from_value(json!({"class": "a", "snapshots": {"pauseMs": pause_ms}})).unwrap();
+            check(&engine, &[Agent { status: Ok(status), ..agent("a", 0, 0, 0) }])
+        };
+        let findings = format!("{:?}", paused(4200));
+        assert!(
+            ["SnapshotPauseLong", "4.2s", "pinSqlite"].iter().all(|text| findings.contains(text)),
+            "{findings}"
+        );
+        assert!(paused(300).is_empty());
     }
 
     #[test]

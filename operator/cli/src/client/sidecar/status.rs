@@ -125,6 +125,8 @@ pub(crate) struct Snapshots {
     pub(crate) volume_bytes: Option<u64>,
     /// How long this agent took to save its last snapshot.
     pub(crate) save_ms: Option<u64>,
+    /// How long commands waited for the copy of the newest snapshot, if this agent took it.
+    pub(crate) pause_ms: Option<u64>,
     /// The earliest log time that can be exported, in milliseconds. `Some(None)` means the log's start, and `None`
     /// an unknown time.
     #[serde(deserialize_with = "present")]

@@ -71,6 +71,12 @@ pub(super) fn convert(input: &mut Input, engine: &Value, notes: &mut Vec<String>
          what it saves on a timer or at SIGTERM, and a cluster cannot detect that in time. Test it with `decree dev \
          --state-in-dir --check-replay`."
     ));
+    if engine["agents"][0]["snapshot"]["volume"]["pinSqlite"].is_null() {
+        notes.push(format!(
+            "A snapshot pauses commands while it reads volume {name}. If that holds a large SQLite database, use WAL \
+             mode and consider --pin-sqlite. See docs/how-to/snapshots.md#pin-a-sqlite-database."
+        ));
+    }
     if has_claim_template(&input.workload, name) {
         notes.push(format!(
             "The sidecar refuses claims of template {name} that hold files from before Decree. Export the files as in \

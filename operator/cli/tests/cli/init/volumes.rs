@@ -96,3 +96,16 @@ fn the_excluded_paths_of_the_last_run_are_deployed() {
 fn a_state_volume_comes_with_a_note_about_late_saves() {
     assert_script(directory_with(&with_claim("")).path(), INIT, 0, "what it saves on a timer or at SIGTERM");
 }
+
+#[test]
+fn pinning_is_only_suggested_unless_a_flag_asks_for_it() {
+    for (flags, printed, expected) in
+        [("", "consider --pin-sqlite", json!(null)), ("--pin-sqlite", "Wrote", json!(true))]
+    {
+        let directory = directory_with(&with_claim(""));
+        assert_script(directory.path(), &format!("{INIT} {flags}"), 0, printed);
+        assert_script(directory.path(), VALIDATE, 0, "is valid");
+        let [_group, _writer, engine] = written(&directory, "engine.yaml");
+        assert_eq!(engine["spec"]["agents"][0]["snapshot"]["volume"]["pinSqlite"], expected);
+    }
+}

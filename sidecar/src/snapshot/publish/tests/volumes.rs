@@ -115,7 +115,8 @@ impl Class {
     async fn try_save(&self, position: u64, origin_of: Option<Position>) -> Result<Manifest, Error> {
         let snapshots = &self.agent.snapshots;
         fs::write(self.volume.path().join("data"), state(position)).unwrap();
-        let frozen = snapshots.kept()?.capture(self.volume.path(), &Ignored::default(), |_| false).await?;
+        let frozen =
+            snapshots.kept()?.capture(self.volume.path(), &Ignored::default(), None, |_| false).await?;
         let log = self.agent.log.incarnation().await.unwrap();
         let capture = Capture {
             revisions: None,
