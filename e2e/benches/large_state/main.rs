@@ -7,6 +7,7 @@
 mod application;
 mod engine;
 mod figures;
+mod limits;
 mod load;
 mod peaks;
 mod restart;
@@ -23,6 +24,7 @@ use decree_bench::dev_arguments::DevBuildArguments;
 
 use engine::Engine;
 use figures::Figures;
+use limits::Limits;
 use load::{Updates, Workload};
 
 /// Benchmarks what the size of an application's state costs.
@@ -40,6 +42,10 @@ struct Arguments {
     /// Set snapshot.volume.pinSqlite, except for the build in --beside
     #[arg(long)]
     pin_sqlite: bool,
+    /// Limit each sidecar to 128 MiB, each application to 512 MiB, and each agent's reads to 125 MiB/s. Needs root
+    /// and cgroup v1
+    #[arg(long)]
+    limited: bool,
     /// Keep the initial databases in this directory, and reuse them
     #[arg(long, value_name = "DIR")]
     templates: Option<PathBuf>,
@@ -71,8 +77,10 @@ fn main() -> Result<()> {
         for (index, build) in builds.iter().enumerate() {
             let mut figures = Figures::new(format!("{}, {mebibytes} MiB", build.name));
             let manifest = engine::manifest(arguments.every_commands, arguments.pin_sqlite && index == 0);
+            let mut limits = arguments.limited.then(Limits::default);
             let engine = Engine::start(&build.program, &template, &manifest, arguments.verbose)?;
-            measure(&engine, workload, &mut figures).with_context(|| engine.session.output())?;
+            measure(&engine, workload, limits.as_mut(), &mut figures)
+                .with_context(|| engine.session.output())?;
             columns.push(figures);
         }
     }
@@ -91,8 +99,18 @@ fn template(directory: &Path, mebibytes: u64) -> Result<PathBuf> {
     Ok(path)
 }
 
-fn measure(engine: &Engine, workload: Workload, figures: &mut Figures) -> Result<()> {
-    peaks::during(engine, figures, |figures| {
+fn measure(
+    engine: &Engine,
+    workload: Workload,
+    mut limits: Option<&mut Limits>,
+    figures: &mut Figures,
+) -> Result<()> {
+    if let Some(limits) = &mut limits {
+        // Only pages that have been written out can leave the cache.
+        engine.wait_until_idle()?;
+        limits.apply(engine)?;
+    }
+    peaks::during(engine, limits, figures, |figures| {
         engine.without_comparisons(|| load::measure_cycles(engine, workload, figures))?;
         engine.wait_until_idle()?;
         restart::measure(engine, figures)?;

@@ -1,4 +1,4 @@
-//! Samples the most memory and disk space that any one sidecar uses.
+//! Samples the most memory and disk space that any one sidecar uses, and applies any limits to new processes.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -12,6 +12,7 @@ use decree_e2e::util::usage;
 
 use crate::engine::Engine;
 use crate::figures::Figures;
+use crate::limits::Limits;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -23,12 +24,13 @@ struct Peaks {
 
 pub(crate) fn during(
     engine: &Engine,
+    limits: Option<&mut Limits>,
     figures: &mut Figures,
     work: impl FnOnce(&mut Figures) -> Result<()>,
 ) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let sampler = scope.spawn(|| sample_until(&stop, engine));
+        let sampler = scope.spawn(|| sample_until(&stop, engine, limits));
         let result = stop_after(&stop, || work(figures));
         let peaks = join(sampler)??;
         figures.add("A sidecar's peak memory", format!("{} MiB", peaks.memory_kib >> 10));
@@ -37,10 +39,13 @@ pub(crate) fn during(
     })
 }
 
-fn sample_until(stop: &AtomicBool, engine: &Engine) -> Result<Peaks> {
+fn sample_until(stop: &AtomicBool, engine: &Engine, mut limits: Option<&mut Limits>) -> Result<Peaks> {
     let agents = engine.session.agents()?;
     let mut peaks = Peaks::default();
     while !stop.load(Ordering::Relaxed) {
+        if let Some(limits) = &mut limits {
+            limits.apply(engine)?;
+        }
         for agent in &agents {
             engine.restore_check_interval(agent)?;
             let bytes = disk_bytes(&engine.directory(agent).join("state"), &mut BTreeSet::new());
