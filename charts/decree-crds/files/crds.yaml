@@ -395,10 +395,10 @@ spec:
                           description: |-
                             Maximum number of commands that are applied at the same time. It declares that commands with different values
                             of the CloudEvents attribute `partitionkey` share no state. A command without one runs alone. Cannot be combined
-                            with `batch`. Changes are recorded in the log and apply from that position. Range: 1 to 128. Default: one command
-                            at a time.
+                            with `batch`. Changes are recorded in the log and apply from that position. Range: 1 to 1,024. Above 128, new
+                            sidecars get a higher memory limit. Default: one command at a time.
                           format: int32
-                          maximum: 128.0
+                          maximum: 1024.0
                           minimum: 1.0
                           nullable: true
                           type: integer
@@ -724,10 +724,10 @@ spec:
                         concurrency:
                           description: |-
                             Maximum number of commands with different keys that are applied at the same time. Set it if and only if
-                            a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128.
-                            Default: one command at a time. See docs/how-to/concurrency.md.
+                            a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 1,024.
+                            Above 128, new sidecars get a higher memory limit. Default: one command at a time. See docs/how-to/concurrency.md.
                           format: int32
-                          maximum: 128.0
+                          maximum: 1024.0
                           minimum: 1.0
                           nullable: true
                           type: integer
@@ -1104,6 +1104,13 @@ spec:
                               minLength: 1
                               pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                               type: string
+                            pinSqlite:
+                              description: |-
+                                Copies large SQLite databases in WAL mode after commands have resumed, under a reader's locks. It declares that
+                                no command runs a checkpoint or leaves WAL mode. Default: false. See
+                                docs/how-to/snapshots.md#pin-a-sqlite-database.
+                              nullable: true
+                              type: boolean
                           required:
                           - name
                           type: object
@@ -1418,15 +1425,110 @@ spec:
               import:
                 description: |-
                   Starts the engine from an export. With `import: {}`, the engine waits for `decree import`. With `s3`,
-                  its sidecars download the export. Cannot be added or removed after creation. See docs/how-to/backup.md.
+                  `azure` or `gcs`, its sidecars download the export. Cannot be added or removed after creation. See
+                  docs/how-to/backup.md.
 
                   The engine accepts no write until the import is complete. It is `Ready` meanwhile, but its pods are not.
                 nullable: true
                 properties:
+                  azure:
+                    description: Like `s3`, for an export in Azure Blob Storage.
+                    nullable: true
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of an existing container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][-a-z0-9]*$
+                        type: string
+                      endpoint:
+                        description: 'URL of the account, without the container. Default: `https://ACCOUNT.blob.core.windows.net`.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: azure.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without a SAS token. Put that in azure.secret.
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      key:
+                        description: The blob's name, for example `backups/policy.decree`. No segment may be empty, `.` or `..`.
+                        maxLength: 1024
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: import.azure.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end.
+                          rule: '!self.matches(''(^|/)[.]{0,2}(/|$)'')'
+                      secret:
+                        description: |-
+                          Secret with the key `AZURE_STORAGE_ACCOUNT_KEY` or `AZURE_STORAGE_SAS_TOKEN`. Default: the pod's workload
+                          identity.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle, which is enough for a public CA. The host name is always verified.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - account
+                    - container
+                    - key
+                    type: object
                   firstPosition:
                     description: |-
                       The position at which this engine's own log starts. It must be at least the number that `decree export`
-                      prints, so that positions never go back. Required with `s3`. Otherwise `decree import` sets it if it is
+                      prints, so that positions never go back. Required with a bucket. Otherwise `decree import` sets it if it is
                       missing, and a Raft group does not start before then. Range: 1 to 4503599627370496.
 
                       It cannot be changed once it is set. Keep it, also if you recreate the engine. On Kafka and Pulsar, an
@@ -1436,6 +1538,93 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
+                  gcs:
+                    description: Like `s3`, for an export in Google Cloud Storage.
+                    nullable: true
+                    properties:
+                      bucket:
+                        description: Name of an existing bucket, without `gs://` or a path.
+                        maxLength: 222
+                        minLength: 1
+                        pattern: ^[a-z0-9][-._a-z0-9]*$
+                        type: string
+                      endpoint:
+                        description: 'URL of the XML API. Default: `https://storage.googleapis.com`.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: gcs.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the key in gcs.secret.
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      key:
+                        description: The object's name, for example `backups/policy.decree`. No segment may be empty, `.` or `..`.
+                        maxLength: 1024
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: import.gcs.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end.
+                          rule: '!self.matches(''(^|/)[.]{0,2}(/|$)'')'
+                      secret:
+                        description: |-
+                          Secret whose key `GOOGLE_SERVICE_ACCOUNT_KEY` holds a service account's JSON key. Default: the pod's workload
+                          identity.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle, which is enough for a public CA. The host name is always verified.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - bucket
+                    - key
+                    type: object
                   s3:
                     description: |-
                       The export as an object in S3, which the sidecars download. Once the import is complete, you can remove
@@ -1538,6 +1727,10 @@ spec:
                   rule: '!has(oldSelf.firstPosition) || (has(self.firstPosition) && self.firstPosition == oldSelf.firstPosition)'
                 - message: import.s3 requires import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one.
                   rule: '!has(self.s3) || has(self.firstPosition)'
+                - message: import.azure and import.gcs require import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one.
+                  rule: '!(has(self.azure) || has(self.gcs)) || has(self.firstPosition)'
+                - message: import may have only one of s3, azure and gcs. Remove the others.
+                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1'
               kafka:
                 description: |-
                   Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
@@ -1553,6 +1746,34 @@ spec:
                       could then delete the log.
                     nullable: true
                     properties:
+                      awsIam:
+                        description: Authenticates the operator to Amazon MSK with IAM. Same format as `kafka.awsIam`, and not inherited from it.
+                        nullable: true
+                        properties:
+                          region:
+                            description: The cluster's region, for example `eu-west-1`.
+                            maxLength: 64
+                            minLength: 1
+                            pattern: ^[a-z0-9][-a-z0-9]*$
+                            type: string
+                          secret:
+                            description: |-
+                              Secret with the keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Default: the workload identity of the pod
+                              that connects.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        required:
+                        - region
+                        type: object
                       sasl:
                         description: |-
                           SASL credentials for the operator. Same format as `kafka.sasl`, and not inherited from it. Default: no
@@ -1721,6 +1942,39 @@ spec:
                             - privateKey
                             type: object
                         type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'kafka.admin.awsIam requires kafka.admin.tls, and cannot be combined with kafka.admin.sasl. Set tls: {} and remove sasl.'
+                      rule: '!has(self.awsIam) || (has(self.tls) && !has(self.sasl))'
+                  awsIam:
+                    description: |-
+                      Authenticates the agents to Amazon MSK with IAM, instead of `sasl`. Requires `tls`. See
+                      docs/how-to/kafka.md#amazon-msk-with-iam.
+                    nullable: true
+                    properties:
+                      region:
+                        description: The cluster's region, for example `eu-west-1`.
+                        maxLength: 64
+                        minLength: 1
+                        pattern: ^[a-z0-9][-a-z0-9]*$
+                        type: string
+                      secret:
+                        description: |-
+                          Secret with the keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Default: the workload identity of the pod
+                          that connects.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                    required:
+                    - region
                     type: object
                   bootstrapServers:
                     description: |-
@@ -1983,6 +2237,8 @@ spec:
                   rule: '!has(self.admin) || !has(self.admin.sasl) || self.admin.sasl.mechanism != ''PLAIN'' || has(self.admin.tls)'
                 - message: kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.
                   rule: '!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == ''Delete'')'
+                - message: 'kafka.awsIam requires kafka.tls, and cannot be combined with kafka.sasl. Set tls: {} and remove sasl.'
+                  rule: '!has(self.awsIam) || (has(self.tls) && !has(self.sasl))'
               overload:
                 description: What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
                 nullable: true
@@ -2218,7 +2474,7 @@ spec:
                   env:
                     description: |-
                       OpenTelemetry, AWS and proxy environment variables for the sidecar, at most 32. `spec.telemetry` and
-                      `spec.snapshots.s3` override them.
+                      `spec.snapshots` override them.
                     items:
                       description: An environment variable of the sidecar.
                       properties:
@@ -2306,6 +2562,98 @@ spec:
                   of the log. Default: no snapshots. See docs/how-to/snapshots.md.
                 nullable: true
                 properties:
+                  azure:
+                    description: |-
+                      The container in Azure Blob Storage that stores the snapshots, instead of `s3`. See
+                      docs/how-to/buckets.md#azure-blob-storage.
+                    nullable: true
+                    properties:
+                      account:
+                        description: Name of the storage account.
+                        maxLength: 24
+                        minLength: 3
+                        pattern: ^[a-z0-9]+$
+                        type: string
+                      container:
+                        description: Name of an existing container.
+                        maxLength: 63
+                        minLength: 3
+                        pattern: ^[a-z0-9][-a-z0-9]*$
+                        type: string
+                      endpoint:
+                        description: 'URL of the account, without the container. Default: `https://ACCOUNT.blob.core.windows.net`.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: azure.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without a SAS token. Put that in azure.secret.
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      prefix:
+                        description: 'Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                      secret:
+                        description: |-
+                          Secret with the key `AZURE_STORAGE_ACCOUNT_KEY` or `AZURE_STORAGE_SAS_TOKEN`. Default: the pod's workload
+                          identity.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle, which is enough for a public CA. The host name is always verified.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - account
+                    - container
+                    type: object
                   every:
                     default: 3600s
                     description: 'A snapshot is also taken after this much time, if there are new commands. Minimum: 1s. Default: 1h.'
@@ -2322,6 +2670,91 @@ spec:
                     format: int64
                     minimum: 1.0
                     type: integer
+                  gcs:
+                    description: |-
+                      The bucket in Google Cloud Storage that stores the snapshots, instead of `s3`. See
+                      docs/how-to/buckets.md#google-cloud-storage.
+                    nullable: true
+                    properties:
+                      bucket:
+                        description: Name of an existing bucket, without `gs://` or a path.
+                        maxLength: 222
+                        minLength: 1
+                        pattern: ^[a-z0-9][-._a-z0-9]*$
+                        type: string
+                      endpoint:
+                        description: 'URL of the XML API. Default: `https://storage.googleapis.com`.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: gcs.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the key in gcs.secret.
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      prefix:
+                        description: 'Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                      secret:
+                        description: |-
+                          Secret whose key `GOOGLE_SERVICE_ACCOUNT_KEY` holds a service account's JSON key. Default: the pod's workload
+                          identity.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle, which is enough for a public CA. The host name is always verified.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: |-
+                              Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS, in the keys `tls.crt` and
+                              `tls.key`. Default: none.
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - bucket
+                    type: object
                   keep:
                     default: 3
                     description: 'Number of snapshots kept for each class. Range: 1 to 100. Default: 3.'
@@ -2351,8 +2784,8 @@ spec:
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')
                   s3:
                     description: |-
-                      The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a group
-                      keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
+                      The S3 bucket that stores the snapshots. Kafka and Pulsar require this, `azure` or `gcs`. Without a bucket, the
+                      members of a group keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
                     nullable: true
                     properties:
                       bucket:
@@ -2448,6 +2881,9 @@ spec:
                       backend, because a Raft log is always purged. Default: false.
                     type: boolean
                 type: object
+                x-kubernetes-validations:
+                - message: snapshots may have only one of s3, azure and gcs. To move the snapshots, replace one with the other.
+                  rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1'
               subscriptions:
                 description: |-
                   Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16. See
@@ -2926,8 +3362,8 @@ spec:
               rule: self.agents.all(a, (has(a.startAt) && a.startAt == 'Now') != oldSelf.agents.exists(b, b.class == a.class && !(has(b.startAt) && b.startAt == 'Now')))
             - message: replicate.service.name must be unique across classes. Give each class its own Service name.
               rule: self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)
-            - message: snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket.
-              rule: '!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)'
+            - message: snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket, or use snapshots.azure or snapshots.gcs instead.
+              rule: '!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3) || has(self.snapshots.azure) || has(self.snapshots.gcs)'
             - message: snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog.
               rule: '!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog'
             - message: import cannot be added or removed, because the log's positions depend on it. Create a new DecisionEngine to import an export.

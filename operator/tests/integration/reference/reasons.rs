@@ -16,13 +16,14 @@ const SOURCES: [&str; 4] = ["src", "cli/src", "../sidecar/src", "../crds/wire/sr
 const OTHER_CODES: [&str; 3] =
     [PAGE, "../docs/reference/metrics.md", "../docs/reference/production-checks.md"];
 /// CamelCase strings in the sources that are no reasons, such as names in the APIs of Kubernetes, Kafka and S3.
-const NOT_REASONS: &str = "AlwaysAllow AtLeastOnce CommandLayout ConsensusGroup CrashLoopBackOff CrashPoint DaemonSet \
-    DecisionEngine DoesNotExist EndpointSlice FallbackToLogsOnError FirstPod HorizontalPodAutoscaler \
-    IfHealthyBudget IfNotPresent InvalidArgument LogAppendTime MutatingWebhookConfiguration \
-    NamespaceTerminating NetworkPolicy NoSuchKey NotImplemented OnDelete PersistentVolumeClaim \
-    PodDisruptionBudget PodMonitor PodScheduled PrometheusRule ReadOnlyMany ReadWriteMany \
-    ReadWriteOnce ReplicaSet ReplicationController RollingUpdate RuntimeDefault ScaledObject \
-    ServiceAccount ServiceMonitor StatefulSet StoredPacing VerticalPodAutoscaler WiredTiger";
+const NOT_REASONS: &str = "AlwaysAllow AtLeastOnce BlobArchived CommandLayout ConsensusGroup \
+    ContainerNotFound CrashLoopBackOff CrashPoint DaemonSet DecisionEngine DoesNotExist EndpointSlice \
+    FallbackToLogsOnError FirstPod HorizontalPodAutoscaler IfHealthyBudget IfNotPresent InvalidArgument \
+    InvalidObjectState LogAppendTime MutatingWebhookConfiguration NamespaceTerminating NetworkPolicy \
+    NoSuchKey NotImplemented OnDelete PersistentVolumeClaim PodDisruptionBudget PodMonitor PodScheduled \
+    PrometheusRule ReadOnlyMany ReadWriteMany ReadWriteOnce ReplicaSet ReplicationController \
+    ResourceNotFound RollingUpdate RuntimeDefault ScaledObject ServiceAccount ServiceMonitor StatefulSet \
+    StoredPacing VerticalPodAutoscaler WiredTiger";
 
 fn path(relative: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(relative)
