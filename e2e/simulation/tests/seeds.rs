@@ -168,7 +168,7 @@ fn seeds_with_late_hashes_keep_every_invariant_with_every_feature() {
 /// In these seeds, the handover begins before the pod has read the record that shows its missing write.
 #[test]
 fn a_write_that_fails_just_before_a_handover_reaches_no_snapshot_or_event() {
-    for seed in [2419, 2443] {
+    for seed in [2401, 2431, 2445] {
         let report = run_without_failure(seed..seed + 1);
         assert!(report.counts.contains_key("failed writes"), "seed {seed}: {report:?}");
     }
