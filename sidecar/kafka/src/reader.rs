@@ -83,6 +83,8 @@ pub struct Reader {
     end_query: Option<JoinHandle<KafkaResult<(i64, i64)>>>,
     /// Consecutive watermark queries that showed unread records while none arrived.
     stalled_checks: u32,
+    /// All brokers were down, and the leader has not responded since.
+    is_reconnecting: bool,
     /// An error that followed some records, deferred to the next call.
     deferred: Option<Error>,
     commit_error: Option<String>,
@@ -135,6 +137,7 @@ impl Reader {
             last_active: Instant::now(),
             end_query: None,
             stalled_checks: 0,
+            is_reconnecting: false,
             deferred: None,
             commit_error: None,
         };
@@ -309,6 +312,7 @@ impl Reader {
     /// Records a response from the leader: resets the idle timer and discards any pending watermark query.
     fn mark_active(&mut self) {
         self.outage_reported = None;
+        self.is_reconnecting = false;
         self.last_active = Instant::now();
         self.end_query = None;
     }
@@ -336,7 +340,10 @@ impl Reader {
             | Code::BadCompression
             | Code::BadMessage
             | Code::MessageSizeTooLarge => self.stopped = Some(Stopped::Failed(error)),
-            Code::AllBrokersDown => return self.mark_unreachable(error.code, &error.detail),
+            Code::AllBrokersDown => {
+                self.is_reconnecting = true;
+                return self.mark_unreachable(error.code, &error.detail);
+            }
             // Reading continues after errors from a single broker (including authentication and TLS
             // failures), the group coordinator or a commit. If all brokers fail, the recorded error is
             // reported as the cause.
@@ -395,7 +402,11 @@ impl Reader {
                 Ok(true)
             }
             Ok(Err(error)) => {
-                let code = error.rdkafka_error_code().unwrap_or(Code::Fail);
+                let code = match error.rdkafka_error_code().unwrap_or(Code::Fail) {
+                    // librdkafka also says this while it knows no address for the partition's leader.
+                    Code::UnknownPartition if self.is_reconnecting => Code::BrokerNotAvailable,
+                    code => code,
+                };
                 self.mark_unreachable(code, &error.to_string()).map_or(Ok(false), Err)
             }
             Err(_) => Ok(false), // the runtime is shutting down
