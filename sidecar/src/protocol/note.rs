@@ -21,6 +21,9 @@ use super::pacing;
 use super::vote::CheckContext;
 use crate::log::NewEntry;
 
+/// A smaller note is not worth parsing twice to save its memory.
+const LARGE_BYTES: usize = 4 << 10;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
     /// The pod that appended it.
@@ -391,9 +394,39 @@ impl HistoryRecord {
 
 impl Note {
     pub(crate) fn entry(&self) -> NewEntry {
+        NewEntry::Control(self.control())
+    }
+
+    fn control(&self) -> Control {
         // Serializing strings and numbers cannot fail.
         let json = serde_json::to_string(self).unwrap_or_default();
-        NewEntry::Control(Control::Barrier(Barrier { agent: format!("{} {json}", self.agent) }))
+        Control::Barrier(Barrier { agent: format!("{} {json}", self.agent) })
+    }
+
+    /// Removes the response data from an entry that is a large note about calls. Returns its length in Base64.
+    pub(crate) fn remove_call_data(body: &mut Body) -> usize {
+        let is_large =
+            matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.len() > LARGE_BYTES);
+        let Some(mut note) = is_large.then(|| Self::of_any_class(body)).flatten() else { return 0 };
+        let mut removed = 0;
+        let mut remove =
+            |data: Option<&mut String>| removed += data.map_or(0, |data| std::mem::take(data).len());
+        match &mut note.content {
+            Content::Call(call) | Content::KeyedCall(call) | Content::HandlerCall(call) => {
+                remove(call.part.as_mut().map(|part| &mut part.data));
+            }
+            Content::CallBatch(batch) => {
+                for update in batch {
+                    remove(update.part.as_mut().map(|part| &mut part.data));
+                    remove(update.piece.as_mut().map(|piece| &mut piece.data));
+                }
+            }
+            _ => {}
+        }
+        if removed > 0 {
+            *body = Body::Control(note.control());
+        }
+        removed
     }
 
     /// The note for `class` in an entry. One that this build does not know is ignored.

@@ -190,7 +190,9 @@ impl Core {
     /// Decides the next entry. `journaled` is what the journal has under [`Input::key`] now.
     pub(super) fn append(&mut self, input: Input, journaled: Option<(Position, Fingerprint)>) {
         let earlier = input.key().and_then(|key| self.window.get(key).copied()).or(journaled);
-        let decided = self.decider.decide(input, earlier);
+        let mut decided = self.decider.decide(input, earlier);
+        // With keys, the responses for all commands in flight would otherwise wait here.
+        decided.remove_call_data();
         if let Some((key, fingerprint)) = decided.window_row() {
             self.window.insert(key, (decided.position(), fingerprint));
         }

@@ -25,6 +25,7 @@ use super::totals::{self, AppliedTotals};
 use crate::app::Delivery;
 use crate::log::{EntryFingerprint, StoredEntry};
 use crate::protocol::calls::Recording;
+use crate::protocol::note::Note;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::schema::{ApplyResult, LastEntry};
 use crate::snapshot::manifest::Lineage;
@@ -147,6 +148,8 @@ pub(crate) struct Decided {
     pub(crate) schedules: Option<Arc<ActiveSchedules>>,
     /// The same for the subscriptions.
     pub(crate) subscriptions: Option<Ledger>,
+    /// The length of what [`Self::remove_call_data`] has taken from the entry.
+    pub(crate) removed_bytes: usize,
 }
 
 impl Decided {
@@ -165,6 +168,11 @@ impl Decided {
 
     pub(crate) fn body(&self) -> &Body {
         &self.input.entry.body
+    }
+
+    /// Frees the recorded responses in the entry. The replica never reads them, because calls have their own reader.
+    pub(super) fn remove_call_data(&mut self) {
+        self.removed_bytes = Note::remove_call_data(&mut self.input.entry.body);
     }
 
     /// Whether the entry's command is skipped, in this engine or in one from which it was imported.
@@ -391,6 +399,7 @@ impl Decider {
             new_settings,
             totals,
             subscriptions,
+            removed_bytes: 0,
             schedules: (self.state.schedules != earlier_schedules).then(|| Arc::clone(&self.state.schedules)),
         }
     }

@@ -79,7 +79,7 @@ impl LogIndex {
         if let Some(ledger) = &entry.subscriptions {
             state.subscriptions = ledger.clone();
         }
-        self.unsampled_weight += weight(entry.body());
+        self.unsampled_weight += weight(entry.body()) + (entry.removed_bytes as u64 >> 10);
         if self.unsampled_weight >= STRIDE {
             self.unsampled_weight = 0;
             self.samples.push(latest.clone());

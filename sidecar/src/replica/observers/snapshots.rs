@@ -64,6 +64,7 @@ impl Observer for SnapshotRounds {
             Body::Command(command) => snapshots.count(command.payload.len(), took),
             body if Note::is_in(body) => {
                 if let Some(note) = note {
+                    snapshots.count_bytes(entry.removed_bytes);
                     snapshots.observe_note(note, entry.log_time, is_live);
                 }
             }

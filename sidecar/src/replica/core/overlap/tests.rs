@@ -391,6 +391,23 @@ fn delivery_runs_ahead_by_a_bounded_number_of_entries_and_bytes() {
     assert_eq!(fixture.finish(1).step(), ["record [1]", "start [2]"], "the oldest command still runs");
 }
 
+#[test]
+fn recorded_responses_do_not_fill_the_queue_behind_a_slow_command() {
+    let data = "A".repeat(1 << 20);
+    let note = |data: &str| {
+        let call = format!(
+            r#""position":1,"hash":"h","occurrence":0,"caller":"c","part":{{"index":0,"count":1,"data":"{data}"}}"#
+        );
+        let agent = format!(r#"a-0 {{"class":"a","keyedCall":{{{call}}}}}"#);
+        Body::Control(Control::Barrier(decree_wire::control::Barrier { agent }))
+    };
+    let responses = (2..2 + MAX_BYTES / data.len() as u64).map(|position| entry(position, note(&data)));
+    let fixture = Fixture::new(2, commands("a").into_iter().chain(responses));
+    assert!(fixture.core.has_capacity());
+    let last = fixture.core.queue.back().unwrap();
+    assert_eq!((last.body(), last.removed_bytes), (&note(""), data.len()));
+}
+
 /// Returns numbers below the given bound.
 fn generator(mut state: u64) -> impl FnMut(u64) -> u64 {
     move |bound| {
