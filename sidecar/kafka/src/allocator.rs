@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::native::{disable_fastbins, trim, use_single_arena};
+use crate::native::{disable_fastbins, map_large_blocks, trim, use_single_arena};
 
 /// Interval between heap trims. A trim takes about 1 ms, or 15 ms after a load spike.
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
@@ -16,6 +16,12 @@ pub fn prepare_heap() {
 /// concurrent allocation. Call it before starting other threads.
 pub fn share_heap() {
     use_single_arena();
+}
+
+/// Returns each large block to the kernel as soon as it is freed. That costs some time for large buffers, but keeps the
+/// resident memory close to what is in use.
+pub fn release_large_blocks() {
+    map_large_blocks();
 }
 
 /// Periodically returns free memory to the kernel until `stop` completes. Requires a Tokio runtime.

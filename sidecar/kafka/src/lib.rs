@@ -24,7 +24,7 @@ mod compat;
 mod connection;
 mod native;
 
-pub use allocator::{prepare_heap, share_heap, trim_heap_periodically};
+pub use allocator::{prepare_heap, release_large_blocks, share_heap, trim_heap_periodically};
 #[doc(hidden)]
 pub use compat::in_root::*;
 pub use connection::{

@@ -4,7 +4,7 @@
 mod malloc;
 mod mapping;
 
-pub(crate) use malloc::{disable_fastbins, trim, use_single_arena};
+pub(crate) use malloc::{disable_fastbins, map_large_blocks, trim, use_single_arena};
 pub use mapping::{MappedFile, Mapping};
 
 #[cfg(feature = "client")]

@@ -14,6 +14,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Tunes the allocator and starts logging JSON lines to standard output. Call it once, first.
 pub fn prepare() {
     decree_kafka::prepare_heap();
+    decree_kafka::release_large_blocks();
     let filter = tracing_subscriber::EnvFilter::try_from_env("DECREE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(DEFAULT_LOG_FILTER));
     let filter = decree_pulsar::LOG_DIRECTIVE
