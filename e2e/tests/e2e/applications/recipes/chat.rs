@@ -54,7 +54,8 @@ pub(super) fn stream(session: &Session, model: &Model<'_>, path: &str, id: &str)
 /// model call and no tool.
 pub(super) fn break_stream(session: &Session, model: &Model<'_>, path: &str, id: &str) -> Result<()> {
     let pause = model.pause_streams()?;
-    let mut lines = open(session, path, id, " ")?;
+    // A no-break space has no word for the model. LangChain4j would refuse an ordinary one as a blank message.
+    let mut lines = open(session, path, id, "\u{a0}")?;
     first_token(&mut lines)?;
     let _broken = model.break_streams()?;
     drop(pause);
