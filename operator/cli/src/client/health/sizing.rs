@@ -19,9 +19,10 @@ use crate::util::output::size;
 const MARGIN: u32 = 2;
 /// Snapshots of blocks form two chains, each of which may be half dead. One more may be in progress.
 const MAX_BLOCK_COPIES: u64 = 5;
-/// Bytes of state per second of a handover's pause, with and without snapshots of blocks. See docs/benchmarks.md.
-const BLOCK_HANDOVER_RATE: u64 = 75 << 20;
-const WHOLE_HANDOVER_RATE: u64 = 25 << 20;
+/// Bytes of state per second of a handover's pause: for a volume that is read at 125 MiB/s, and for an export. See
+/// docs/benchmarks.md.
+const VOLUME_HANDOVER_RATE: u64 = 12 << 20;
+const EXPORT_HANDOVER_RATE: u64 = 25 << 20;
 /// The space that the kept copy of a volume leaves free.
 const COPY_RESERVE: u64 = 384 << 20;
 const LONG_PAUSE: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ const SIZING_TABLE: &str = "docs/reference/limits.md#sizing";
 pub(super) fn check(engine: &DecisionEngine, agents: &[Agent]) -> Vec<Finding> {
     let classes = &engine.spec.agents;
     let volume = classes.iter().find_map(|class| check_volume(engine, class, agents));
-    let timeout = classes.iter().find_map(|class| check_timeout(engine, class, agents));
+    let timeout = classes.iter().find_map(|class| check_timeout(class, agents));
     let pause = classes.iter().find_map(|class| check_pause(engine, class, agents));
     volume.into_iter().chain(timeout).chain(pause).collect()
 }
@@ -80,11 +81,11 @@ fn snapshot_space(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> O
     engine.spec.agents.iter().filter_map(space_of).reduce(u64::saturating_add)
 }
 
-fn check_timeout(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
+fn check_timeout(class: &Class, agents: &[Agent]) -> Option<Finding> {
     let default = Duration::from_millis(Rollout::default().timeout_ms);
     let timeout = class.handover()?.timeout.map_or(default, Duration::from);
     let state = state_size(class, agents).or_else(|| compressed_size(class, agents))?;
-    let rate = if has_blocks(engine, class) { BLOCK_HANDOVER_RATE } else { WHOLE_HANDOVER_RATE };
+    let rate = if class.has_volume() { VOLUME_HANDOVER_RATE } else { EXPORT_HANDOVER_RATE };
     // A slow disk or bucket affects every agent. One agent's slow save may be long past.
     let save_ms = reports(class, agents).filter_map(|(_, report)| report.save_ms).min().unwrap_or(0);
     let pause = Duration::from_secs(state / rate).max(Duration::from_millis(save_ms));
@@ -237,8 +238,8 @@ mod tests {
     #[test]
     fn a_large_state_or_a_slow_save_is_reported_until_the_timeout_is_raised() {
         let with = |rollout: Value| engine(21, &json!({}), &rollout);
-        assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &[agent("a", 1024, 10_240, 5000)]), "");
-        for agents in [[agent("a", 10_240, 1 << 20, 0)], [agent("a", 10, 1024, 70_000)]] {
+        assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &[agent("a", 500, 10_240, 5000)]), "");
+        for agents in [[agent("a", 1024, 1 << 20, 0)], [agent("a", 10, 1024, 70_000)]] {
             assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &agents), "RolloutTimeoutShort");
             assert_eq!(reasons(&with(json!({"strategy": "Handover", "timeout": "10m"})), &agents), "");
             assert_eq!(reasons(&with(Value::Null), &agents), "");
