@@ -1,4 +1,4 @@
-//! Expresses `kafka.awsIam` as the SASL OAUTHBEARER settings that it stands for. No I/O.
+//! Converts `kafka.awsIam` to the equivalent SASL OAUTHBEARER settings. No I/O.
 
 use std::borrow::Cow;
 
