@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::command::{Command, Identity};
 use decree_wire::delivery::Place;
+use decree_wire::event_stream;
 
 pub mod classify;
 pub mod http;
@@ -133,6 +134,16 @@ impl Outcome {
     /// Whether the body lacks its end.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.is_stopped_stream() || self.is_aborted()
+    }
+
+    /// This outcome without the comments in its body, if that is an uncompressed event stream.
+    pub(crate) fn without_comments(&self) -> Option<Self> {
+        let header = |wanted: &str| self.headers.iter().find(|(name, _)| name == wanted);
+        let (_, content_type) = header("content-type")?;
+        if !event_stream::is_event_stream(content_type) || header("content-encoding").is_some() {
+            return None;
+        }
+        Some(Self { body: event_stream::without_comments(&self.body).into(), ..self.clone() })
     }
 }
 

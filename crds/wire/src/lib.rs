@@ -23,6 +23,7 @@ pub mod direct_call;
 pub mod document;
 pub mod entropy;
 pub mod entry;
+pub mod event_stream;
 pub mod file_state;
 pub mod group;
 pub mod heartbeat;

@@ -111,6 +111,8 @@ fn compared(command: &Command, outcome: &Outcome, settings: [&ClassSettings; 2])
     }
     let ignored = settings.map(|class| class.ignored_fields(command)).concat();
     let hashed = |bytes: u64, hash: &[u8]| format!("({bytes} bytes, SHA-256 {})", hex::encode(hash));
+    let uncommented = outcome.without_comments();
+    let outcome = uncommented.as_ref().unwrap_or(outcome);
     let body = match &outcome.omitted {
         _ if outcome.is_aborted() => ABORTED_BODY.into(),
         _ if coverage.contains(&DigestOf::Status) || outcome.is_stopped_stream() => String::new(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::document::extensions::StreamLimits;
+use decree_wire::event_stream;
 use decree_wire::position::Position;
 use futures::future::{BoxFuture, OptionFuture};
 use http::HeaderMap;
@@ -153,9 +154,8 @@ struct EventCounter {
 
 impl EventCounter {
     fn new(headers: &HeaderMap) -> Self {
-        let media = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
         let is_event_stream =
-            media.is_some_and(|media| media.trim().eq_ignore_ascii_case("text/event-stream"));
+            headers.get(CONTENT_TYPE).is_some_and(|value| event_stream::is_event_stream(value.as_bytes()));
         Self {
             is_event_stream: is_event_stream && !headers.contains_key(CONTENT_ENCODING),
             ..Self::default()

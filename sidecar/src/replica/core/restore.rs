@@ -79,8 +79,12 @@ pub(crate) fn original_response(
 fn reproduces(original: &OriginalResponse, outcome: &Outcome) -> bool {
     let OriginalResponse { fingerprint, covers_body, ignored_fields, ignores_field_order, .. } = original;
     let coverage = if *covers_body { DigestOf::Outcome } else { DigestOf::Status };
-    Chain::default().add_outcome(Position(0), outcome, coverage, ignored_fields, *ignores_field_order)
-        == Some(*fingerprint)
+    let has_fingerprint = |outcome: &Outcome| {
+        Chain::default().add_outcome(Position(0), outcome, coverage, ignored_fields, *ignores_field_order)
+            == Some(*fingerprint)
+    };
+    // A stored command does not say whether its protocol level counted an event stream's comments.
+    has_fingerprint(outcome) || outcome.without_comments().as_ref().is_some_and(has_fingerprint)
 }
 
 /// How the responses to a snapshot's commands differed from the original ones.
@@ -197,6 +201,24 @@ mod tests {
                     *expected
                 );
             }
+        }
+    }
+
+    #[test]
+    fn an_event_stream_reproduces_an_original_that_was_hashed_with_or_without_its_comments() {
+        let stream = |body: &'static str| Outcome {
+            headers: vec![("content-type".into(), "text/event-stream".into())],
+            body: body.into(),
+            ..outcome(200)
+        };
+        let commented = ": hello\n\ndata: 1\n\n";
+        for hashed in [commented, "data: 1\n\n"] {
+            let fingerprint =
+                Chain::default().add_outcome(Position(7), &stream(hashed), DigestOf::Outcome, &[], false);
+            let class = class("Outcome", &json!({}));
+            let original = original_response(fingerprint.unwrap(), &Command::default(), &class);
+            assert!(reproduces(&original, &stream(commented)));
+            assert!(!reproduces(&original, &stream(": hello\n\ndata: 2\n\n")));
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use decree_sidecar::inspect::Payload;
 use decree_sidecar::mask;
 use decree_wire::attributes::header::{ABORTED, STREAM_STOPPED};
-use decree_wire::digest_ignore;
+use decree_wire::{digest_ignore, event_stream};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use regex::{Captures, Regex};
 use serde::{Deserialize, Serialize};
@@ -52,9 +52,12 @@ impl Response {
         if is_stopped || self.omitted_bytes.is_some() && !ignored.is_empty() {
             return Self { data: String::new(), omitted_bytes: None, ..self };
         }
-        let data =
-            String::from_utf8_lossy(&digest_ignore::remove(self.data.as_bytes(), ignored)).into_owned();
-        Self { data, ..self }
+        let mut body = digest_ignore::remove(self.data.as_bytes(), ignored).to_vec();
+        let content_type = self.header(CONTENT_TYPE.as_str()).unwrap_or_default();
+        if event_stream::is_event_stream(content_type.as_bytes()) {
+            body = event_stream::without_comments(&body);
+        }
+        Self { data: String::from_utf8_lossy(&body).into_owned(), ..self }
     }
 
     /// All values of a header, in an order that does not depend on the application.
