@@ -69,8 +69,8 @@ pub(super) enum Restored {
 }
 
 const OTHER_VERSION: &str = "is another version, or its responses depend on more than the commands. Compare them with \
-    what clients were told, and go back to the earlier version. To change how commands are decided, use \
-    rollout.strategy: Handover.";
+    what clients were told, and go back to the earlier version. Secrets, environment variables and the time zone are \
+    part of a version. To change it, use rollout.strategy: Handover.";
 
 fn about_saved_state(snapshot: Position) -> String {
     format!(
@@ -142,7 +142,8 @@ pub(super) fn history_mismatch(
     };
     let message = format!(
         "The application does not hold the acknowledged state: {what}. {cause} application is not deterministic, or \
-         this version is incompatible with the log and needs rollout.strategy: Handover. {}",
+         its code, a secret, an environment variable or its time zone has changed. Undo such a change, and make it \
+         with rollout.strategy: Handover. {}",
         how_to_accept(engine, accept)
     );
     trouble(reason::HISTORY_MISMATCH, message)

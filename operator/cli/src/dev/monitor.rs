@@ -374,10 +374,7 @@ fn explain(name: &str, trouble: &Trouble, status: &Status, state: &StateDir) -> 
             if explanation.contains("restored from the snapshot") {
                 return text;
             }
-            format!(
-                "{text}\nIf the code is unchanged, a replay differs by itself. {}",
-                compare::REPLAY_CAUSES
-            )
+            format!("{text}\nIf nothing has changed, a replay differs by itself. {}", compare::REPLAY_CAUSES)
         }
         (_, reason::AWAITING_HANDOVER) if is_first_start(status) => {
             format!("{name} waits for the state of the first copy")
@@ -412,8 +409,8 @@ fn explain_mismatch(message: &str, status: &Status) -> String {
     }
     let (difference, _) = what.split_once(". ").unwrap_or((what, ""));
     format!(
-        "{difference}. Run decree dev again with the earlier code, then edit it and send SIGHUP. To accept the \
-         difference, {accept}"
+        "{difference}. Run decree dev again with the earlier code, secrets and variables, then change them and send \
+         SIGHUP. To accept the difference, {accept}"
     )
 }
 

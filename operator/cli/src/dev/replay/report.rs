@@ -22,6 +22,8 @@ const ROUTE_SEGMENTS: usize = 3;
 /// Characters shown of each body, and of each value or pointer.
 const BODY_LENGTH: usize = 200;
 const VALUE_LENGTH: usize = 80;
+const ENVIRONMENT: &str = "Secrets, environment variables and the time zone are part of the code, and the program has \
+    those of this shell. To rule them out, set the pods' values, such as TZ=UTC.";
 
 /// What the program is compared with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -255,6 +257,7 @@ impl Report {
                      decree export --since earliest reaches further back."
                 )
             }),
+            (self.against == Reference::Recorded && self.differs()).then(|| ENVIRONMENT.into()),
             (*commands == 0 && !self.has_failure()).then(|| "The export has no commands to replay.".into()),
             self.failure.as_ref().map(|_| "Nothing after the failure was compared.".into()),
             self.keys.as_ref().map(|keys| {
@@ -407,5 +410,15 @@ COUNT   ROUTE           DIFFERENCE
 Compared 4 commands with the baseline: 3 differences.
 "#;
         assert_eq!(report.describe(), expected);
+    }
+
+    #[test]
+    fn only_a_difference_from_the_recorded_statuses_names_the_environment() {
+        let mut report = Report { commands: 2, ..Report::new(Reference::Recorded, None) };
+        for (status, is_named) in [(200, false), (403, true)] {
+            let responses = [200, status].map(|status| Response { status, ..Response::default() });
+            report.compare(Origin::Position(Position(1)), &CommandOutcome::default(), responses);
+            assert_eq!(report.describe().contains("TZ=UTC"), is_named);
+        }
     }
 }
