@@ -21,6 +21,9 @@ const RESULT_NAME: &str = r"(?x) [a-z](Id|ID)s?(/\*)*$ | (?i:predicted|estimated
     | (?i:[/_-](id|uuid|key|answer|content|text|completion|output|reply|result|score)s?)(/\*)*$";
 /// Parts of the `Server` headers of the servers that the Python hook supports.
 const PYTHON_SERVERS: [&str; 6] = ["python", "gunicorn", "uvicorn", "waitress", "hypercorn", "daphne"];
+const ETAGS: &str = "A precondition such as If-Match holds in only some copies. ETags and Last-Modified often come from \
+    a file's modification time or inode, which differ between copies, also under the hook. Derive the ETag from the \
+    content, or from a version number that commands store.";
 const DURATIONS: &str = "The application reports how long it took, which differs between copies.";
 const DURATION_VALUE: &str = r#"^"[0-9.]+ ?(ns|µs|us|ms|s)"$"#;
 
@@ -80,6 +83,9 @@ pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook, evi
     }
     if others.is_empty() {
         return about_durations(source, ignore);
+    }
+    if others.iter().any(|found| is_failed_precondition(found)) {
+        return ETAGS.into();
     }
     let pattern = Pattern::of(&others);
     let use_headers =
@@ -149,6 +155,10 @@ pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>,
     }
 }
 
+fn is_failed_precondition(found: &Difference) -> bool {
+    found.place == Place::Status && found.values.iter().any(|status| status == "412")
+}
+
 fn about_durations(source: Source, ignore: Option<String>) -> String {
     // Earlier commands keep their settings, so their replay would differ again.
     let reset = if source == Source::Command { " --reset" } else { "" };
@@ -216,6 +226,16 @@ mod tests {
 
     fn flags(source: Source, differences: &[Difference], hook: Hook) -> String {
         advise(source, differences, hook).split_once("\n  ").unwrap_or_default().1.to_owned()
+    }
+
+    #[test]
+    fn a_precondition_that_fails_in_some_copies_names_etags() {
+        let statuses =
+            |values: [&str; 3]| [Difference { place: Place::Status, values: values.map(Into::into).into() }];
+        for hook in [Hook::On, PYTHON, Hook::Unavailable] {
+            assert_eq!(advise(Source::Command, &statuses(["204", "412", "412"]), hook), ETAGS);
+            assert_ne!(advise(Source::Command, &statuses(["204", "409", "409"]), hook), ETAGS);
+        }
     }
 
     #[test]
