@@ -11,6 +11,9 @@ use crate::manifest::workload::{
     is_service_of, is_tcp, items, pod_labels, pod_spec, port_number, target_port, text,
 };
 
+const PROXY_NOTE: &str = "If the application reads X-Forwarded-For, let it trust one more proxy: the sidecar on 127.0.0.1. \
+    Otherwise, behind an ingress, every client has the ingress's address.";
+
 /// Returns the name of a Service that the operator should create, if the manifests have none for clients.
 pub(super) fn redirect(
     input: &mut Input,
@@ -26,6 +29,7 @@ pub(super) fn redirect(
             application.port
         ));
     }
+    notes.push(PROXY_NOTE.into());
     let mut has_service = class["replicate"]["service"].is_object();
     let template_labels = pod_labels(&input.workload);
     for service in input.others.iter_mut().filter(|object| is_service_of(object, template_labels)) {

@@ -106,6 +106,13 @@ fn autoscalers_and_budgets_keep_a_quorum() {
 }
 
 #[test]
+fn the_notes_say_to_trust_one_more_proxy() {
+    let directory = directory_with(DEPLOYMENT);
+    let script = format!("{INIT} --state-check /v1/data >out 2>&1 && grep -c 'trust one more proxy' out");
+    assert_script(directory.path(), &script, 0, "1");
+}
+
+#[test]
 fn only_an_autoscaler_on_cpu_gets_a_warning() {
     let horizontal = ("autoscaling/v2", "HorizontalPodAutoscaler");
     let keda = ("keda.sh/v1alpha1", "ScaledObject");
