@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use decree_crds::{ConsensusGroup, DecisionEngine, DecisionEngineSpec};
+use decree_crds::{ConsensusGroup, DecisionEngine};
 use decree_operator::model::validate::{
     enrichment_warnings, schedule_warnings, subscription_warning, validate,
 };
@@ -26,6 +26,7 @@ mod read;
 #[cfg(not(decree_quickstart))]
 pub(crate) mod references;
 mod schema;
+mod wildcards;
 #[cfg(any(test, decree_quickstart))]
 mod without_cel;
 #[cfg(not(decree_quickstart))]
@@ -99,8 +100,9 @@ fn is_kustomization_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| KUSTOMIZATION_FILES.iter().any(|known| name == *known))
 }
 
-/// What is valid in `spec`, but probably a mistake.
-pub(crate) fn warnings(spec: &DecisionEngineSpec) -> Vec<String> {
+/// What is valid in `engine`, but probably a mistake.
+pub(crate) fn warnings(engine: &DecisionEngine) -> Vec<String> {
+    let spec = &engine.spec;
     let mut warnings = schedule_warnings(spec);
     for schedule in &spec.schedules {
         let found = method::warning(&schedule.request.method);
@@ -120,6 +122,7 @@ pub(crate) fn warnings(spec: &DecisionEngineSpec) -> Vec<String> {
         let found = rules.flat_map(|rule| &rule.methods).filter_map(|name| method::warning(name));
         warnings.extend(found.map(|text| format!("spec.agents[{}].replicate.rules: {text}", agent.class)));
     }
+    warnings.extend(wildcards::warnings(engine));
     warnings
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
         .map_err(|errors| anyhow!("the engine would be invalid:\n  {}", errors.join("\n  ")))
         .with_context(unfit)?;
     valid.metadata.namespace = Some(input.namespace.clone());
-    notes.extend(manifest::warnings(&valid.spec));
+    notes.extend(manifest::warnings(&valid));
 
     dependents::convert(&mut input, &mut notes);
     stateful_set::convert(&mut input, &engine.value["spec"], &mut notes);

@@ -119,6 +119,7 @@ fn verdict(object: &Object, check: impl Fn(&DecisionEngine) -> Vec<Finding>) -> 
     let engine = (object.kind() == ENGINE).then(|| object.engine()).and_then(Result::ok);
     let findings = engine.as_ref().map(check);
     let own_calls = engine.as_ref().map(own_call_warnings).unwrap_or_default();
+    let warnings = engine.iter().flat_map(manifest::warnings).chain(own_calls).collect();
     let spec = engine.map(|engine| engine.spec);
     Verdict {
         findings: findings.unwrap_or_default(),
@@ -126,7 +127,7 @@ fn verdict(object: &Object, check: impl Fn(&DecisionEngine) -> Vec<Finding>) -> 
         kind: object.kind(),
         name: object.name(),
         errors: if spec.is_some() { Vec::new() } else { object.errors() },
-        warnings: spec.iter().flat_map(manifest::warnings).chain(own_calls).collect(),
+        warnings,
         schedules: spec.iter().flat_map(|spec| &spec.schedules).filter_map(upcoming).collect(),
     }
 }

@@ -122,7 +122,7 @@ impl LocalSpec {
                 }
             }
         }
-        notices.extend(manifest::warnings(&engine.spec).iter().map(|text| format!("warning: {text}")));
+        notices.extend(manifest::warnings(&engine).iter().map(|text| format!("warning: {text}")));
         localize(&mut engine, &mut notices);
         adjust(&mut engine);
         enable_routes_and_streams(&mut engine, &mut notices);

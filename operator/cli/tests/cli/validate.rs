@@ -207,6 +207,22 @@ fn a_subscription_to_an_enriching_rule_is_valid_with_a_warning() {
 }
 
 #[test]
+fn an_exclusion_with_a_pattern_of_a_shell_gets_a_warning() {
+    let excluding = |paths: &str| {
+        validate(format!(
+            "{ENGINE}    snapshot: {{volume: {{name: data, exclude: [{paths}]}}}}\n  snapshots: {{}}\n"
+        ))
+    };
+    let (code, out, error) = excluding("'/*.{log,tmp}'");
+    assert!(
+        code == 0 && out.contains("warning: spec.agents[credit].snapshot.volume.exclude"),
+        "{out}{error}"
+    );
+    assert!(out.contains(r#"Write "/*.log" and "/*.tmp" instead"#), "{out}");
+    assert_eq!(excluding("'/*.log', '/*.tmp'").1, "a.yaml: DecisionEngine credit is valid\n");
+}
+
+#[test]
 fn a_class_that_would_receive_its_own_calls_gets_a_warning() {
     let billing = "  - {class: billing, app: {port: 8000}, replicate: {service: {name: billing}, \
                    rules: [{methods: [POST], pathPrefix: /}]}}\n  \
