@@ -27,7 +27,7 @@ pub(super) const BUILD: &[&str] = &[
 ];
 /// Needed by local tests and cluster tests alike.
 pub(super) const TESTS: &[&str] =
-    &["procps", "libfaketime", "util-linux", "mount", "iproute2", "openssl", "redis-server"];
+    &["procps", "libfaketime", "util-linux", "mount", "iproute2", "openssl", "redis-server", "jq", "sqlite3"];
 /// Needed to test the alert rules with promtool, the Argo CD health checks and the manual's examples.
 pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "python3-pip", "curl"];
 /// Needed for the network namespaces of any test cluster.

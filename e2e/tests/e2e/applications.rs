@@ -5,6 +5,7 @@
 mod backtest;
 mod browser;
 mod django;
+mod erase;
 mod handlers;
 mod hooks;
 pub(crate) mod java;
