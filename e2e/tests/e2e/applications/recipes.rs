@@ -1,5 +1,6 @@
-//! The recipes for agent frameworks, MCP and Drools, started with the commands in their README.
+//! The recipes for agent frameworks, A2A, MCP and Drools, started with the commands in their README.
 
+mod a2a;
 mod agents;
 mod chat;
 mod conversations;

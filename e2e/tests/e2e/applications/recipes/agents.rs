@@ -186,6 +186,12 @@ fn the_openai_agents_sdk_stays_equal() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Google's ADK: cargo verify --full"]
+fn google_adk_stays_equal() -> Result<()> {
+    check_agent(&Recipes::python()?, "Google ADK")
+}
+
+#[test]
 #[ignore = "needs the Vercel AI SDK: cargo verify --full"]
 fn the_vercel_ai_sdk_stays_equal() -> Result<()> {
     check_agent(&Recipes::node()?, "Vercel AI SDK")
