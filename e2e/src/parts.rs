@@ -178,7 +178,12 @@ impl Parts {
 
     /// Only the packages of the payments example. Returns a directory for `PYTHONPATH`.
     pub fn ensure_payments(&self, progress: &Progress) -> Result<PathBuf> {
-        self.ensure_part(&python::payments_recipe(), progress, python::build_payments)
+        self.ensure_part(&python::payments_recipe(), progress, python::build_packages)
+    }
+
+    /// Only the packages of the refunds example. Returns a directory for `PYTHONPATH`.
+    pub fn ensure_refunds(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::refunds_recipe(), progress, python::build_packages)
     }
 
     /// Only what the triage example downloads. Returns a directory with `packages` and the model `minilm`.

@@ -29,8 +29,13 @@ pub(super) fn payments_recipe() -> Recipe {
     Recipe { name: "payments-example", version: "1", files, flags: Vec::new() }
 }
 
-pub(super) fn build_payments(context: &BuildContext<'_>) -> Result<()> {
+pub(super) fn build_packages(context: &BuildContext<'_>) -> Result<()> {
     install(context, &["--requirement", &context.source.join("requirements.txt").to_string_lossy()])
+}
+
+pub(super) fn refunds_recipe() -> Recipe {
+    let files = vec![("requirements.txt", include_str!("../../../docs/examples/refunds/requirements.txt"))];
+    Recipe { name: "refunds-example", version: "1", files, flags: Vec::new() }
 }
 
 pub(super) fn triage_recipe() -> Recipe {

@@ -19,6 +19,7 @@ mod processors;
 mod rate_limits;
 mod recipes;
 mod recorded_calls;
+pub(crate) mod refunds;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 pub(crate) mod session;
@@ -35,6 +36,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use decree_e2e::client::{Client, Reply, Request};
+use decree_e2e::parts::Parts;
+use decree_e2e::parts::progress::Progress;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -55,6 +58,18 @@ fn run(command: &mut Command) -> Result<String> {
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     anyhow::ensure!(output.status.success(), "{command:?}: {text}");
     Ok(text)
+}
+
+/// Runs ruff and mypy on a copy of the example `name` that has its packages in `.venv`.
+fn lint_example(example: &Path, name: &str) -> Result<()> {
+    let parts = Parts::locate()?;
+    parts.ensure_python_tools(&Progress::new())?;
+    let ruff = parts.python_tools.join("bin/ruff");
+    run(Command::new(&ruff).arg("check").current_dir(example))?;
+    run(Command::new(&ruff).args(["format", "--check"]).current_dir(example))?;
+    let mut mypy = Command::new(example.join(".venv/bin/python"));
+    mypy.args(["-m", "mypy"]).env("PYTHONPATH", &parts.python_tools).envs(parts.mypy_cache(name));
+    run(mypy.current_dir(example)).map(drop)
 }
 
 fn send(

@@ -24,6 +24,7 @@ mod memory_limit;
 mod network_policies;
 mod pulsar;
 mod recorded_calls;
+mod refunds;
 mod scaling;
 mod triage;
 mod upgrade;

@@ -256,6 +256,9 @@ fn fetch_parts(
     if selected("guarantees::snapshots::azure::") {
         cluster.parts().ensure_azurite(progress)?;
     }
+    if selected("serial::refunds::") {
+        cluster.parts().ensure_refunds(progress)?;
+    }
     if selected("serial::triage::") {
         cluster.parts().ensure_triage(progress)?;
     }

@@ -1,40 +1,25 @@
 //! The local part of the triage guide, as written. It installs the packages and downloads the model.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
-use decree_e2e::parts::Parts;
-use decree_e2e::parts::progress::Progress;
 use serde_json::{Value, json};
 
 use super::session::{Session, until};
-use super::{problems, programs, run, send};
+use super::{lint_example, problems, programs, send};
 
 pub(crate) const GUIDE: &str = include_str!("../../../../docs/examples/triage/README.md");
 pub(crate) const CLUSTER_HEADING: &str = "Run it on Kubernetes";
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-/// Copies the example into the terminal's checkout, and returns the copy's path.
-pub(crate) fn copy_example(terminal: &Terminal) -> Result<PathBuf> {
-    let copy = terminal.example().with_file_name("triage");
-    fs::create_dir(&copy)?;
-    for entry in Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples/triage").read_dir()? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() {
-            fs::copy(entry.path(), copy.join(entry.file_name()))?;
-        }
-    }
-    Ok(copy)
-}
-
 #[test]
 #[ignore = "needs ruff, and downloads ONNX Runtime and MiniLM: cargo verify --full"]
 fn tickets_are_decided_as_the_guide_says() -> Result<()> {
     let mut terminal = Terminal::new(&programs()?, "")?;
-    let example = copy_example(&terminal)?;
+    let example = terminal.add_example("triage")?;
     let (local, _) = GUIDE.split_once(CLUSTER_HEADING).context("find the guide's second part")?;
     let steps = tutorial::steps(local);
     let [Step::Run(install), Step::Run(start), requests @ ..] = steps.as_slice() else {
@@ -50,7 +35,7 @@ fn tickets_are_decided_as_the_guide_says() -> Result<()> {
     check_recovery(&session, &example)?;
     ensure!(session.interrupt()? && !session.output().contains("DIVERGED"), "the copies differ");
     ensure!(!session.output().contains("SHARED FILE"), "the copies share a file");
-    lint(&example)
+    lint_example(&example, "triage")
 }
 
 fn follow(terminal: &mut Terminal, session: &Session, steps: &[Step<'_>]) -> Result<()> {
@@ -112,15 +97,4 @@ fn check_recovery(session: &Session, example: &Path) -> Result<()> {
         until("the warnings to clear", || Ok(problems(&agent)?.is_empty().then_some(())))?;
     }
     Ok(())
-}
-
-fn lint(example: &Path) -> Result<()> {
-    let parts = Parts::locate()?;
-    parts.ensure_python_tools(&Progress::new())?;
-    let ruff = parts.python_tools.join("bin/ruff");
-    run(Command::new(&ruff).arg("check").current_dir(example))?;
-    run(Command::new(&ruff).args(["format", "--check"]).current_dir(example))?;
-    let mut mypy = Command::new(example.join(".venv/bin/python"));
-    mypy.args(["-m", "mypy"]).env("PYTHONPATH", &parts.python_tools).envs(parts.mypy_cache("triage"));
-    run(mypy.current_dir(example)).map(drop)
 }

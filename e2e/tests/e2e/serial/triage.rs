@@ -17,7 +17,7 @@ use decree_e2e::{Namespace, TestCluster, install};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::applications::triage::{CLUSTER_HEADING, GUIDE, copy_example};
+use crate::applications::triage::{CLUSTER_HEADING, GUIDE};
 
 const ENGINE: &str = "triage";
 const RULES_PODS: usize = 3;
@@ -38,7 +38,7 @@ fn follow(namespace: &Namespace) -> Result<()> {
     // The cluster has no registry, so the test loads the image onto the nodes.
     let setup = format!("podman() {{ :; }}\nREGISTRY={registry}\ncd docs/examples/triage");
     let mut terminal = Terminal::new(&install::target_directory(cluster)?.join("debug"), &setup)?;
-    load_image(cluster, &format!("{registry}/triage:v1"), &copy_example(&terminal)?)?;
+    load_image(cluster, &format!("{registry}/triage:v1"), &terminal.add_example("triage")?)?;
     let steps = tutorial::steps(guides::after(GUIDE, CLUSTER_HEADING)?);
     let [Step::Run(deploy), Step::Run(load), Step::Run(scale)] = steps[..] else {
         bail!("the guide's steps have changed: {steps:?}");
