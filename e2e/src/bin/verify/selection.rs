@@ -124,8 +124,18 @@ pub(crate) const NEED_A_RELEASE: &[(Release, &[&str])] = &[
     ),
     (Release::V0_3, &["serial::upgrade::rollback::release_0_3", "applications::upgrade::release_0_3"]),
     (Release::V0_4, &["serial::upgrade::rollback::release_0_4", "applications::upgrade::release_0_4"]),
-    (Release::V0_5, &["serial::upgrade::rollback::release_0_5", "applications::upgrade::release_0_5"]),
-    (Release::V0_6, &["applications::upgrade::generators::release_0_6"]),
+    (
+        Release::V0_5,
+        &["serial::upgrade::rollback::release_0_5", "applications::upgrade::volume::release_0_5"],
+    ),
+    (
+        Release::V0_6,
+        &[
+            "serial::upgrade::rollback::release_0_6",
+            "applications::upgrade::generators::release_0_6",
+            "applications::upgrade::volume::release_0_6",
+        ],
+    ),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.

@@ -6,7 +6,7 @@ mod project;
 mod release_0_2;
 mod release_0_3;
 mod release_0_4;
-mod release_0_5;
+mod volume;
 
 use anyhow::Result;
 use rustix::process::{Pid, Signal, kill_process};

@@ -53,6 +53,18 @@ fn release_0_4_keeps_the_decisions_and_events_of_a_stateful_set_on_kafka() -> Re
     run(Release::V0_4, SCRIPTS_LEVEL, Workload::StatefulSet, Backend::Kafka)
 }
 
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn release_0_6_keeps_the_decisions_and_events_of_a_stateful_set_on_raft() -> Result<()> {
+    run(Release::V0_6, Release::V0_6.level, Workload::StatefulSet, Backend::Raft)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn release_0_6_keeps_the_decisions_and_events_of_a_deployment_on_kafka() -> Result<()> {
+    run(Release::V0_6, Release::V0_6.level, Workload::Deployment, Backend::Kafka)
+}
+
 /// `level` is the one that the release gives the log.
 fn run(release: Release, level: u32, workload: Workload, backend: Backend) -> Result<()> {
     with_release(&TestCluster::of_test()?, release, || {
@@ -154,6 +166,10 @@ fn hand_over(rollout: &mut fixture::Release<'_>, limit: u64) -> Result<()> {
 fn wait_held(rollout: &fixture::Release<'_>, level: u32) -> Result<()> {
     let namespace = rollout.namespace;
     namespace.wait("a condition that names the waiting fixes", TIMEOUT, || {
+        if level >= PACING_LEVEL {
+            let engine = namespace.get_json("decisionengine", ENGINE)?;
+            return Ok(status_of(&engine, "ProtocolLevelHeld").is_none().then_some(()));
+        }
         let condition = namespace.wait_engine_reason(ENGINE, "ProtocolLevelHeld", TIMEOUT)?;
         let message = message_of(&condition);
         for fix in [EVENT_CONTROLS_LEVEL, ORIGIN_LEVEL, SCRIPTS_LEVEL, REFUSALS_LEVEL, PACING_LEVEL] {

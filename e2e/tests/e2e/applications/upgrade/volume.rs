@@ -1,6 +1,6 @@
-//! Opens the exports and `decree dev` directories of release 0.5.0, with a volume snapshot and a volume check.
+//! Opens the exports and `decree dev` directories of releases 0.5.0 and 0.6.0, with a volume snapshot and a volume check.
 //!
-//! The volume has a full-text index, which the hash covers in that release and omits from protocol level 21.
+//! The volume has a full-text index, which the hash covers in 0.5.0 and omits from protocol level 21.
 
 use std::path::Path;
 use std::process::Command;
@@ -30,19 +30,35 @@ const RELEASED_NOTES: [&str; 2] = ["tea", "coffee"];
 
 #[test]
 #[ignore = "needs release 0.5.0 and Python: cargo verify --full"]
-fn directories_and_exports_open_with_a_volume_snapshot_and_a_replay() -> Result<()> {
-    open_released_data(&[], restore_second_agent)
+fn release_0_5_opens_with_a_volume_snapshot_and_a_replay() -> Result<()> {
+    open_released_data(Release::V0_5, &[], restore_second_agent)
 }
 
 #[test]
 #[ignore = "needs release 0.5.0 and Python: cargo verify --full"]
-fn directories_and_exports_open_with_a_volume_and_a_handover() -> Result<()> {
-    open_released_data(&["--handover"], hand_over)
+fn release_0_5_opens_with_a_volume_and_a_handover() -> Result<()> {
+    open_released_data(Release::V0_5, &["--handover"], hand_over)
+}
+
+#[test]
+#[ignore = "needs release 0.6.0 and Python: cargo verify --full"]
+fn release_0_6_opens_with_a_volume_snapshot_and_a_replay() -> Result<()> {
+    open_released_data(Release::V0_6, &[], restore_second_agent)
+}
+
+#[test]
+#[ignore = "needs release 0.6.0 and Python: cargo verify --full"]
+fn release_0_6_opens_with_a_volume_and_a_handover() -> Result<()> {
+    open_released_data(Release::V0_6, &["--handover"], hand_over)
 }
 
 /// `move_state` makes at least one copy load a new snapshot.
-fn open_released_data(flags: &[&str], move_state: fn(&Session) -> Result<()>) -> Result<()> {
-    let old = Parts::locate()?.released(Release::V0_5).join("decree");
+fn open_released_data(
+    release: Release,
+    flags: &[&str],
+    move_state: fn(&Session) -> Result<()>,
+) -> Result<()> {
+    let old = Parts::locate()?.released(release).join("decree");
     let new = programs()?.join("decree");
     let project = create_project()?;
     project.endpoint.respond_with(200);
