@@ -1,8 +1,9 @@
 //! A day of production in half an hour, from what `decree init` writes.
 //!
 //! The engine has 500 MiB of state, keys, a recorded model and a webhook. Steady clients write through a tenfold spike,
-//! a node's drain, the kill of the log's leader, a release with a migration, and its undo. The test repairs nothing in
-//! the engine. It prints the clients' timeline, and asserts nothing about it.
+//! a node's drain, the kill of the log's leader, a pod that is cut off from that leader, a release with a migration, and
+//! its undo. Some writes are streamed turns, and some are uploads of 1 MB. The test repairs nothing in the engine.
+//! It prints the clients' timeline, and asserts nothing about it.
 //!
 //! For a short trial, set `DECREE_STATE_MIB=20 DECREE_CALM_SECONDS=10`.
 
@@ -18,12 +19,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
+use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::guides::Backend;
 use decree_wire::pod::CONTAINER;
 
 use super::{brokers, repair};
 use clients::Clients;
-use engine::{ENGINE, TIMEOUT};
+use engine::{ENGINE, PODS, TIMEOUT};
 use services::Services;
 use timeline::{SPIKE, Timeline};
 
@@ -79,6 +81,7 @@ impl Day<'_> {
         self.incident(SPIKE, Self::spike)?;
         self.incident("Node drained", Self::drain)?;
         self.incident("Leader killed", Self::kill_leader)?;
+        self.incident("Pod cut off from the leader", Self::cut_off)?;
         self.incident("Release with a migration", |day| day.roll_out(&["set", "env", WORKLOAD, &release]))?;
         self.incident("Release undone", |day| day.roll_out(&["rollout", "undo", WORKLOAD]))
     }
@@ -139,6 +142,34 @@ impl Day<'_> {
                 cluster.start_broker(broker)
             }
         }
+    }
+
+    /// On Raft, the pod must leave the Service. On Kafka it stays, and its clients wait until the link is back.
+    fn cut_off(&self) -> Result<()> {
+        let cluster = self.namespace.cluster();
+        let leader = match self.backend {
+            Backend::Raft => Agent::of_pod(&self.namespace.leader_pod(ENGINE)?)?.address,
+            Backend::Kafka => {
+                let broker = brokers::leader(cluster, &self.namespace.log_topic(ENGINE))?;
+                let listeners = cluster.kafka_bootstrap();
+                let listener =
+                    listeners.split(',').nth(broker - 1).and_then(|listener| listener.split_once(':'));
+                listener.context("find the broker")?.0.to_owned()
+            }
+        };
+        let agents = self.namespace.wait_agents(ENGINE, PODS, TIMEOUT)?;
+        let agent = agents.iter().find(|agent| agent.address != leader).context("find a follower")?;
+        let sidecar = cluster.container_process(&self.namespace.get_json("pod", &agent.pod)?, CONTAINER)?;
+        sidecar.drop_traffic_with(&leader)?;
+        if self.backend == Backend::Raft {
+            self.namespace.wait("the pod to become unready", TIMEOUT, || {
+                let unready = agent.status()?["unready"].to_string();
+                ensure!(unready.contains("CutOffFromLeader"), "{unready}");
+                Ok(Some(()))
+            })?;
+        }
+        sleep(self.calm / 9);
+        sidecar.restore_traffic()
     }
 
     fn roll_out(&self, change: &[&str]) -> Result<()> {

@@ -2,24 +2,27 @@
 //!
 //! It does not deduplicate, so a command that is applied twice leaves two rows.
 
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use decree_e2e::client::{Client, Request};
+use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use decree_e2e::client;
 use decree_wire::pod::port;
 use hyper::Method;
 use hyper::http::request::Parts;
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use signal_hook::consts::SIGTERM;
 
 use crate::serial::large_state::application::fill;
-use crate::serial::server::{self, Handler};
+use crate::serial::server::{self, EVENT_STREAM, Handler};
 
 pub(super) const PORT: u16 = 8000;
 pub(super) const SIZE_VARIABLE: &str = "DECREE_STATE_MIB";
@@ -44,12 +47,38 @@ pub(super) struct Payment {
     /// Counts the payments of the account.
     number: u32,
     pub(super) score: usize,
+    /// What the model streamed after the score.
+    pub(super) tokens: Vec<String>,
+    pub(super) request_hash: String,
     pub(super) release: u32,
+}
+
+impl Payment {
+    /// Reads a response: the payment, or an event for each of its tokens and then one for the payment.
+    pub(super) fn of_response(body: &str) -> Result<Self> {
+        let mut events: Vec<&str> = body.lines().filter_map(|line| line.strip_prefix("data: ")).collect();
+        let payment: Self = serde_json::from_str(events.pop().unwrap_or(body))?;
+        ensure!(payment.tokens == events, "{payment:?} follows the tokens {events:?}");
+        Ok(payment)
+    }
+}
+
+/// A request's body is the payment's ID. An upload has a document on a second line.
+fn payment_id(body: &str) -> &str {
+    body.lines().next().unwrap_or_default()
+}
+
+pub(super) fn hash(body: &str) -> String {
+    BASE64_STANDARD.encode(&Sha256::digest(body)[..6])
+}
+
+fn sidecar_url() -> String {
+    format!("http://127.0.0.1:{}", port::API)
 }
 
 struct Application {
     database: Mutex<Connection>,
-    model: Client,
+    model: ureq::Agent,
     release: u32,
 }
 
@@ -70,40 +99,64 @@ fn child_application() -> Result<()> {
     if release == 2 && version < 2 {
         database.execute_batch(MIGRATION)?;
     }
-    let url = format!("http://127.0.0.1:{}/v1/upstreams/model", port::API);
     // A call also waits for the log, so it must outlast a failover.
-    let model = Client::with_timeout(url, Duration::from_secs(600));
+    let model = client::http(&sidecar_url(), Duration::from_secs(600));
     let application = Application { database: Mutex::new(database), model, release };
     let runtime = server::start(TcpListener::bind(("0.0.0.0", PORT))?, Arc::new(application))?;
     runtime.block_on(std::future::pending())
 }
 
 impl Application {
-    fn pay(&self, head: &Parts, id: &str) -> Result<(u16, String)> {
-        let position = head.headers.get("decree-position").context("find the position")?.to_str()?;
-        let headers = vec![("decree-command", position.to_owned())];
-        let call = Request { method: "POST", path: "/score".into(), headers, body: id.into(), id: None };
-        let score = match self.model.send(&call).and_then(|reply| reply.json()) {
-            Ok(score) => serde_json::from_value(score)?,
-            Err(error) => {
-                eprintln!("the model failed for {id}: {error:#}");
-                return Ok((503, String::new()));
-            }
-        };
+    /// Returns the response's body, which has the score as JSON or as its first event.
+    fn call_model(&self, head: &Parts, id: &str, accept: &str) -> Result<ureq::Body> {
+        let position = head.headers.get("decree-position").context("find the position")?;
+        let call = self.model.post(format!("{}/v1/upstreams/model/score", sidecar_url()));
+        let response = call.header("decree-command", position).header("accept", accept).send(id)?;
+        ensure!(response.status() == 200, "the model responded with {}", response.status());
+        Ok(response.into_body())
+    }
+
+    /// Appends a row, and returns it.
+    fn store(&self, head: &Parts, body: &str, score: usize, tokens: Vec<String>) -> Result<String> {
         let account = head.uri.path();
+        let id = payment_id(body).to_owned();
+        let request_hash = hash(body);
         let database = self.database.lock();
         let next = "SELECT coalesce(max(number), 0) + 1 FROM payments WHERE account = ?";
         let number = database.query_row(next, [account], |row| row.get(0))?;
-        let body = serde_json::to_string(&Payment { id: id.into(), number, score, release: self.release })?;
+        let payment = Payment { id, number, score, tokens, request_hash, release: self.release };
+        let row = serde_json::to_string(&payment)?;
         database.execute(
             "INSERT INTO payments (account, number, body) VALUES (?, ?, ?)",
-            (account, number, &body),
+            (account, number, &row),
         )?;
-        Ok((200, body))
+        Ok(row)
+    }
+
+    fn pay(&self, head: &Parts, body: &str) -> Result<(u16, String)> {
+        let id = payment_id(body);
+        match self.call_model(head, id, "application/json").and_then(|mut answer| Ok(answer.read_json()?)) {
+            Ok(score) => Ok((200, self.store(head, body, score, Vec::new())?)),
+            Err(error) => {
+                eprintln!("the model failed for {id}: {error:#}");
+                Ok((503, String::new()))
+            }
+        }
     }
 }
 
 impl Handler for Application {
+    /// Passes on the model's tokens, and ends with the payment. If the model's stream breaks, that has the tokens so far.
+    fn stream(&self, head: &Parts, body: &str, send: &dyn Fn(&str)) -> Result<()> {
+        let answer = self.call_model(head, payment_id(body), EVENT_STREAM)?;
+        let lines = BufReader::new(answer.into_reader()).lines().map_while(Result::ok);
+        let mut events = lines.filter_map(|line| line.strip_prefix("data: ").map(str::to_owned));
+        let score = events.next().context("receive the score")?.parse()?;
+        let tokens = events.inspect(|token| send(token)).collect();
+        send(&self.store(head, body, score, tokens)?);
+        Ok(())
+    }
+
     fn handle(&self, head: &Parts, body: &str) -> Result<(u16, String)> {
         if head.method == Method::POST {
             return self.pay(head, body);

@@ -16,16 +16,21 @@ use decree_e2e::util::threads::stop_after;
 use decree_e2e::util::wait;
 use parking_lot::Mutex;
 
-use super::application::Payment;
+use super::application::{Payment, hash};
 use super::engine::{ENGINE, TIMEOUT};
+use crate::serial::server::EVENT_STREAM;
 
 const CLIENTS: usize = 128;
 const ACCOUNTS: u32 = 200;
+const STREAM_EVERY: u32 = 5;
+const UPLOAD_EVERY: u32 = 100;
+const UPLOAD_BYTES: usize = 1_000_000;
 const MAX_BACKLOG: usize = 100_000;
 
 /// An acknowledged write.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
+    pub(super) is_streamed: bool,
     pub(super) due: Instant,
     pub(super) answered: Instant,
     pub(super) position: u64,
@@ -143,9 +148,20 @@ impl Clients {
         let id = format!("payment-{number}");
         let mut request = Request::post_token(&format!("/accounts/{}", number % ACCOUNTS), &id);
         request.headers.push(("authorization", self.authorization.clone()));
+        let is_streamed = number % STREAM_EVERY == 1;
+        if is_streamed {
+            request.headers.push(("accept", EVENT_STREAM.to_owned()));
+        }
+        if number.is_multiple_of(UPLOAD_EVERY) {
+            let mut random = fastrand::Rng::with_seed(number.into());
+            request.body.push('\n');
+            request.body.extend((0..UPLOAD_BYTES).map(|_| random.alphanumeric()));
+        }
         let reply = self.service.send_with_retries(&request, TIMEOUT).last?;
-        let payment: Payment = serde_json::from_value(reply.json()?)?;
+        ensure!(reply.status == 200, "{reply:?}");
+        let payment = Payment::of_response(&reply.body)?;
         ensure!(payment.id == id, "got the response of {payment:?}");
-        Ok(Write { due, answered: Instant::now(), position: reply.position()?, payment })
+        ensure!(payment.request_hash == hash(&request.body), "the application got another body");
+        Ok(Write { is_streamed, due, answered: Instant::now(), position: reply.position()?, payment })
     }
 }

@@ -25,9 +25,7 @@ pub(super) fn install(namespace: &Namespace, backend: Backend, mebibytes: u64, s
     let cli = Cli::new(namespace)?;
     fs::write(cli.file("deployment.yaml"), deployment(image.name(), mebibytes).to_string())?;
     fs::write(cli.file("engine.yaml"), engine(services).to_string())?;
-    cli.script(
-        "decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --record model --handover",
-    )?;
+    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --handover")?;
     if backend == Backend::Kafka {
         namespace.start_s3()?;
         let path = cli.file("decree/engine.yaml");
@@ -74,7 +72,10 @@ fn engine(services: &str) -> Value {
         "metadata": {"name": ENGINE},
         "spec": {
             "consensusGroup": {"name": ENGINE},
-            "upstreams": [{"name": "model", "url": services}, {"name": "webhook", "url": services}],
+            "upstreams": [
+                {"name": "model", "url": services, "record": true, "stream": true},
+                {"name": "webhook", "url": services},
+            ],
             "subscriptions": [{"name": "paid", "from": {"class": "app"}, "to": to}],
             "agents": [{"class": "app", "app": {"port": PORT}, "replicate": {"rules": [rule]}}],
         },

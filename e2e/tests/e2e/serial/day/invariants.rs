@@ -13,11 +13,13 @@ use serde_json::Value;
 use super::application::Payment;
 use super::clients::Write;
 use super::engine::{ENGINE, PODS, TIMEOUT};
-use super::services::Services;
+use super::services::{Services, TOKENS};
 use crate::serial::large_state::application::ROWS_PER_MIB;
 
 /// Each of the eight sidecars that stop can have a call under way for each of its 64 commands.
 const MAX_REPEATED_CALLS: usize = 8 * 64;
+/// Only a sidecar that is killed or cut off breaks its streams.
+const MAX_BROKEN_STREAMS: usize = 2 * 64;
 const WARNING_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -35,6 +37,7 @@ pub(super) fn check(
     }
     ensure_released_and_undone(&agents, writes)?;
     ensure_calls(writes, &services.received.calls.lock())?;
+    ensure_streams(writes)?;
     ensure_events(writes, services)?;
     namespace.wait_equal_digests(&agents, TIMEOUT)?;
 
@@ -85,6 +88,22 @@ fn ensure_calls(writes: &[Write], calls: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// A stream may break, but never skips or repeats a token.
+fn ensure_streams(writes: &[Write]) -> Result<()> {
+    let mut broken = 0;
+    let streamed: Vec<_> = writes.iter().filter(|write| write.is_streamed).collect();
+    for Write { payment, .. } in &streamed {
+        ensure!(
+            TOKENS.get(..payment.tokens.len()).is_some_and(|start| payment.tokens == start),
+            "{payment:?}"
+        );
+        broken += usize::from(payment.tokens.len() < TOKENS.len());
+    }
+    println!("{broken} of {} streams broke", streamed.len());
+    ensure!(broken <= MAX_BROKEN_STREAMS && broken < streamed.len(), "{broken} streams broke");
+    Ok(())
+}
+
 /// A webhook that drops repeats by their key must be left with each write's event, in log order.
 fn ensure_events(writes: &[Write], services: &Services) -> Result<()> {
     let (events, requests) = wait::until("every event", TIMEOUT, || {
@@ -99,7 +118,7 @@ fn ensure_events(writes: &[Write], services: &Services) -> Result<()> {
     let mut keys = BTreeSet::new();
     for ((key, body), write) in events.iter().zip(writes) {
         ensure!(keys.insert(key), "two events have the key {key}");
-        ensure!(serde_json::from_str::<Payment>(body)? == write.payment, "the event for {write:?} is {body}");
+        ensure!(Payment::of_response(body)? == write.payment, "the event for {write:?} is {body}");
     }
     ensure!(events.len() == writes.len(), "{} events for {} writes", events.len(), writes.len());
     Ok(())

@@ -13,6 +13,9 @@ use tokio::runtime::Runtime;
 use crate::serial::server::{self, Handler};
 
 const MODEL_TIME: Duration = Duration::from_millis(100);
+const TOKEN_INTERVAL: Duration = Duration::from_millis(30);
+/// What a streamed answer has after its score.
+pub(super) const TOKENS: [&str; 5] = ["this", "payment", "looks", "quite", "ordinary"];
 
 pub(super) struct Services {
     pub(super) url: String,
@@ -37,15 +40,28 @@ impl Services {
     }
 }
 
+impl Received {
+    fn score(&self, id: &str) -> String {
+        std::thread::sleep(MODEL_TIME);
+        let mut calls = self.calls.lock();
+        calls.push(id.to_owned());
+        (calls.len() - 1).to_string()
+    }
+}
+
 impl Handler for Received {
+    fn stream(&self, _head: &Parts, body: &str, send: &dyn Fn(&str)) -> Result<()> {
+        send(&self.score(body));
+        for token in TOKENS {
+            std::thread::sleep(TOKEN_INTERVAL);
+            send(token);
+        }
+        Ok(())
+    }
+
     fn handle(&self, head: &Parts, body: &str) -> Result<(u16, String)> {
         match head.uri.path() {
-            "/score" => {
-                std::thread::sleep(MODEL_TIME);
-                let mut calls = self.calls.lock();
-                calls.push(body.to_owned());
-                Ok((200, (calls.len() - 1).to_string()))
-            }
+            "/score" => Ok((200, self.score(body))),
             "/events" => {
                 let key = head.headers.get("idempotency-key").context("find the key")?.to_str()?;
                 self.events.lock().push((key.to_owned(), body.to_owned()));
