@@ -61,5 +61,7 @@ async def wait_for_tasks(scope: Scope, receive: Receive, send: Send) -> None:
 
 interface = AgentInterface(url="http://assistant/", protocol_binding="JSONRPC", protocol_version="1.0")
 card = AgentCard(name="assistant", description="Answers questions.", version="1", supported_interfaces=[interface])
-app = Starlette(routes=[*create_agent_card_routes(card), *create_jsonrpc_routes(Handler(Assistant(), store, card), "/")])
+app = Starlette(
+    routes=[*create_agent_card_routes(card), *create_jsonrpc_routes(Handler(Assistant(), store, card), "/")]
+)
 uvicorn.run(wait_for_tasks, port=int(os.environ.get("PORT", "8000")), log_level="warning")

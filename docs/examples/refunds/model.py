@@ -1,4 +1,4 @@
-"""A stand-in for OpenAI's streamed chat completions. It requests a refund for a number, and repeats the tool's result."""
+"""A stand-in for OpenAI's streamed chat completions. It requests a refund for a number, and repeats the result."""
 
 import json
 import os

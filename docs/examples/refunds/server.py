@@ -39,7 +39,9 @@ def serve(name: str, description: str, agent: Agent) -> None:
         name=name,
         description=description,
         version="1",
-        supported_interfaces=[AgentInterface(url=f"http://{name}/", protocol_binding="JSONRPC", protocol_version="1.0")],
+        supported_interfaces=[
+            AgentInterface(url=f"http://{name}/", protocol_binding="JSONRPC", protocol_version="1.0")
+        ],
         capabilities=AgentCapabilities(streaming=True),
         default_input_modes=["text/plain"],
         default_output_modes=["text/plain"],
