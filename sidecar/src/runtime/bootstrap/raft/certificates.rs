@@ -41,6 +41,8 @@ pub(super) struct Certificates {
     issued: Option<CachedCertificate>,
     /// The CA bundle last seen in the configuration.
     ca_bundle: Option<String>,
+    /// The issuer last seen in the configuration.
+    issuer: Option<Issuer>,
     /// When to request the next certificate.
     due: Instant,
     /// Set while requests are failing.
@@ -64,6 +66,7 @@ impl Certificates {
             parsed: None,
             issued: None,
             ca_bundle: None,
+            issuer: None,
             due,
             backoff: None,
         }
@@ -84,6 +87,7 @@ impl Certificates {
             }
             self.check_age(SystemTime::now());
             let issuer = if credentials.identity.is_none() { credentials.issuer.as_ref() } else { None };
+            self.check_issuer(issuer);
             if let Some(issuer) = issuer
                 && Instant::now() >= self.due
             {
@@ -148,6 +152,17 @@ impl Certificates {
             tracing::warn!("the peer CA bundle changed; requesting a new certificate");
             self.due = Instant::now();
             self.backoff = None;
+        }
+    }
+
+    /// Ends a backoff if the issuer changed. Requests fail while the configuration lacks the operator's new CA.
+    fn check_issuer(&mut self, issuer: Option<&Issuer>) {
+        if issuer == self.issuer.as_ref() {
+            return;
+        }
+        self.issuer = issuer.cloned();
+        if self.backoff.take().is_some() {
+            self.due = Instant::now();
         }
     }
 
@@ -246,6 +261,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_failed_request_is_repeated_at_once_only_for_a_changed_issuer() {
+        let configs = watch::Sender::default();
+        let issuer =
+            |authorities: &str| Issuer { address: "localhost:1".into(), authorities: authorities.into() };
+        let mut certificates = Certificates {
+            agent: agent(&configs),
+            token: "/nowhere".into(),
+            folder: "/nowhere".into(),
+            identity: watch::Sender::default(),
+            parsed: None,
+            issued: None,
+            ca_bundle: None,
+            issuer: Some(issuer("old")),
+            due: Instant::now(),
+            backoff: None,
+        };
+        certificates.request(&issuer("old")).await;
+        certificates.check_issuer(Some(&issuer("old")));
+        assert!(certificates.due > Instant::now());
+        certificates.check_issuer(Some(&issuer("old and new")));
+        assert_eq!(certificates.due, Instant::now());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn renewal_follows_the_wall_clock_after_a_suspend() {
         let configs = watch::Sender::default();
         let nowhere = PathBuf::from("/nowhere");
@@ -262,6 +301,7 @@ mod tests {
             parsed: None,
             issued: Some(CachedCertificate::new(material, 8 * HOUR, SystemTime::now() - 9 * HOUR)),
             ca_bundle: None,
+            issuer: None,
             due: Instant::now() + 8 * HOUR,
             backoff: None,
         };
