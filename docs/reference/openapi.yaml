@@ -56,6 +56,9 @@ paths:
         later with `GET /v1/commands/4711`. The application may respond with 202 too. A generated client parses every 202 as
         a JSON object, so give that response such a body, or call the client's method for raw responses.
 
+        If such a request was repeated, its 202 can have the position of the repetition, because the sidecar has not yet seen
+        the original. The command is still applied once. The lookup has its true position.
+
         A class with `replicate` takes its writes on port 7072. Here, its commands are void, and get 422.
       parameters:
       - name: ce-id

@@ -35,7 +35,13 @@ fn moving_from_raft_to_kafka_under_load_applies_and_emits_each_command_once() ->
     TestCluster::of_test()?.in_namespace("cutover", |namespace| {
         let cli = Cli::new(namespace)?;
         let service = start(namespace)?;
-        let clients = under_load(&service, |count| cut_over(namespace, &cli, count))?;
+        let mut clients = under_load(&service, |count| cut_over(namespace, &cli, count))?;
+        // An asynchronous request that was repeated can get the position of its repetition.
+        for (id, position) in clients.iter_mut().skip(1).step_by(2).flatten() {
+            let original = propose(&service, id, false)?;
+            ensure!(original <= *position, "{id} was acknowledged at {position}, but applied at {original}");
+            *position = original;
+        }
         let summary = cli.inspect("policy.decree")?;
         ensure!(summary["readOnly"] == true && summary["snapshots"][0].is_object(), "{summary}");
         let first_position = summary["firstPosition"].as_u64().context("find the first position")?;
