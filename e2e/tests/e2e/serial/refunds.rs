@@ -1,5 +1,6 @@
 //! The Kubernetes part of the tutorial with two A2A agents, as written.
 
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -30,7 +31,12 @@ fn follow(namespace: &Namespace) -> Result<()> {
     let mut terminal = Terminal::new(&install::target_directory(cluster)?.join("debug"), &setup)?;
     let packages = cluster.parts().ensure_refunds(&Progress::new())?;
     let image = Image::of_python(&format!("{registry}/refunds:v1"), &packages)?;
-    images::load(cluster, &image.with_directory("app", &terminal.add_example("refunds")?)?)?;
+    let example = terminal.add_example("refunds")?;
+    images::load(cluster, &image.with_directory("app", &example)?)?;
+    // Unlike the Containerfile's image, this one finds its packages through a variable that the hook replaces.
+    let engine = fs::read_to_string(example.join("engine.yaml"))?;
+    let runtime = format!("runtime: Python, pythonPath: {}", packages.display());
+    fs::write(example.join("engine.yaml"), engine.replace("runtime: Python", &runtime))?;
 
     let steps = tutorial::steps(guides::after(GUIDE, CLUSTER_HEADING)?);
     let [Step::Run(deploy), Step::Run(experiment), Step::Expect(shown)] = steps[..] else {
