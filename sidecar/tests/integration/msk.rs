@@ -53,7 +53,8 @@ fn presented(username: &str, password: &str) -> String {
         }
     });
     let token = until_some("a client authenticates", || read_token(listener.accept().ok()?.0));
-    runtime.shutdown_background();
+    // This waits for librdkafka's threads, which would otherwise use OpenSSL after its cleanup at exit.
+    drop(runtime);
     String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(token).unwrap()).unwrap()
 }
 
