@@ -69,7 +69,7 @@ pub(super) enum Restored {
 }
 
 const OTHER_VERSION: &str = "is another version, or its responses depend on more than the commands. Compare them with \
-    what clients were told, and go back to the earlier version. Secrets, environment variables and the time zone are \
+    what clients were told, and go back to the earlier version. Secrets and environment variables, such as TZ, are \
     part of a version. To change it, use rollout.strategy: Handover.";
 
 fn about_saved_state(snapshot: Position) -> String {
@@ -640,6 +640,16 @@ mod tests {
         for message in [missing, not_deterministic(Position(9), None).message] {
             let misleading = ["clock", "time", "app.deterministic", "digest"];
             assert!(!misleading.iter().any(|word| message.contains(word)), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_different_replay_names_secrets_and_variables_and_how_to_change_them() {
+        let engine = EngineName { namespace: "shop".into(), name: "notes".into() };
+        let halt = history_mismatch("a login failed", None, &engine, Position(9));
+        for Trouble { message, .. } in [halt, not_deterministic(Position(9), None)] {
+            let lower = message.to_lowercase();
+            assert!(["secret", "variable", "handover"].iter().all(|word| lower.contains(word)), "{message}");
         }
     }
 
