@@ -33,7 +33,7 @@ fn warning(path: &str) -> Option<String> {
     Some(format!("{path:?} probably matches nothing, because only * is a wildcard. {remedy}"))
 }
 
-/// The paths that the first `{a,b}` stands for.
+/// Expands the first `{a,b}` into one path for each alternative.
 fn alternatives(path: &str) -> Vec<String> {
     let expand = || {
         let (start, rest) = path.split_once('{')?;
