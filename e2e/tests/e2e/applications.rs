@@ -36,6 +36,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use decree_e2e::client::{Client, Reply, Request};
+use decree_e2e::fixtures::tutorial::{Step, Terminal, ensure_shown};
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
 use rustix::process::{Pid, Signal, kill_process};
@@ -70,6 +71,29 @@ fn lint_example(example: &Path, name: &str) -> Result<()> {
     let mut mypy = Command::new(example.join(".venv/bin/python"));
     mypy.args(["-m", "mypy"]).env("PYTHONPATH", &parts.python_tools).envs(parts.mypy_cache(name));
     run(mypy.current_dir(example)).map(drop)
+}
+
+/// Follows an example's `steps`. Its addresses, from port 8080 on, are those of the `classes`.
+fn follow(terminal: &mut Terminal, session: &Session, classes: &[&str], steps: &[Step<'_>]) -> Result<()> {
+    let mut output = String::new();
+    for step in steps {
+        match step {
+            Step::Run(script) => {
+                // Reads can be stale, and a reader is slower than this test.
+                session.settled()?;
+                let mut script = (*script).to_owned();
+                for (port, class) in (8080..).zip(classes) {
+                    script = script.replace(&format!("http://localhost:{port}"), &session.front(class)?);
+                }
+                let result = terminal.run(Command::new("sh"), &script)?;
+                anyhow::ensure!(result.code == Some(0), "{result:?}");
+                output = result.stdout;
+            }
+            Step::Expect(shown) => ensure_shown(shown, &output)?,
+            Step::Interrupt => anyhow::bail!("the guide stops the engine early"),
+        }
+    }
+    Ok(())
 }
 
 fn send(

@@ -9,7 +9,7 @@ use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
 use serde_json::Value;
 
 use super::session::{Session, until};
-use super::{lint_example, problems, programs, send};
+use super::{follow, lint_example, problems, programs, send};
 
 pub(crate) const GUIDE: &str = include_str!("../../../../docs/examples/refunds/README.md");
 pub(crate) const CLUSTER_HEADING: &str = "Run it on Kubernetes";
@@ -30,7 +30,7 @@ fn a_killed_billing_pod_leaves_one_refund() -> Result<()> {
     lint_example(&example, "refunds")?;
 
     let mut session = start_agents(&terminal, &example, start)?;
-    follow(&mut terminal, &session, requests)?;
+    follow(&mut terminal, &session, &["support"], requests)?;
     ensure!(refunds(&example)?.len() == 1, "{:?}", refunds(&example)?);
     stop(&mut session)?;
 
@@ -56,24 +56,6 @@ fn start_agents(terminal: &Terminal, example: &Path, script: &str) -> Result<Ses
     let script = script.replace("decree dev", "exec decree dev --listen=0 --start-timeout=90");
     let mut shell = terminal.command(Command::new("sh"), &script);
     Session::of_command(&mut shell, &example.join(".decree"), true)?.ready()
-}
-
-fn follow(terminal: &mut Terminal, session: &Session, steps: &[Step<'_>]) -> Result<()> {
-    let mut output = String::new();
-    for step in steps {
-        match step {
-            Step::Run(script) => {
-                session.settled()?;
-                let script = script.replace("http://localhost:8080", &session.front("support")?);
-                let result = terminal.run(Command::new("sh"), &script)?;
-                ensure!(result.code == Some(0), "{result:?}");
-                output = result.stdout;
-            }
-            Step::Expect(shown) => tutorial::ensure_shown(shown, &output)?,
-            Step::Interrupt => bail!("the guide stops the engine early"),
-        }
-    }
-    Ok(())
 }
 
 /// What the payment service has paid.

@@ -9,7 +9,7 @@ use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
 use serde_json::{Value, json};
 
 use super::session::{Session, until};
-use super::{lint_example, problems, programs, send};
+use super::{follow, lint_example, problems, programs, send};
 
 pub(crate) const GUIDE: &str = include_str!("../../../../docs/examples/triage/README.md");
 pub(crate) const CLUSTER_HEADING: &str = "Run it on Kubernetes";
@@ -30,33 +30,12 @@ fn tickets_are_decided_as_the_guide_says() -> Result<()> {
     let start = start.replace("decree dev", "exec decree dev --listen=0 --start-timeout=90");
     let mut shell = terminal.command(Command::new("sh"), &start);
     let mut session = Session::of_command(&mut shell, &example.join(".decree"), true)?.ready()?;
-    follow(&mut terminal, &session, requests)?;
+    follow(&mut terminal, &session, &["rules", "model"], requests)?;
     check_bad_input(&session)?;
     check_recovery(&session, &example)?;
     ensure!(session.interrupt()? && !session.output().contains("DIVERGED"), "the copies differ");
     ensure!(!session.output().contains("SHARED FILE"), "the copies share a file");
     lint_example(&example, "triage")
-}
-
-fn follow(terminal: &mut Terminal, session: &Session, steps: &[Step<'_>]) -> Result<()> {
-    let mut output = String::new();
-    for step in steps {
-        match step {
-            Step::Run(script) => {
-                // The model's reads can be stale, and a reader is slower than this test.
-                session.settled()?;
-                let script = script
-                    .replace("http://localhost:8080", &session.front("rules")?)
-                    .replace("http://localhost:8081", &session.front("model")?);
-                let result = terminal.run(Command::new("sh"), &script)?;
-                ensure!(result.code == Some(0), "{result:?}");
-                output = result.stdout;
-            }
-            Step::Expect(shown) => tutorial::ensure_shown(shown, &output)?,
-            Step::Interrupt => bail!("the guide stops the engine early"),
-        }
-    }
-    Ok(())
 }
 
 fn check_bad_input(session: &Session) -> Result<()> {
