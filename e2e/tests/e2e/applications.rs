@@ -9,6 +9,7 @@ mod erase;
 mod handlers;
 mod hooks;
 pub(crate) mod java;
+mod keep_alives;
 mod key_spellings;
 mod model_server;
 mod opa;

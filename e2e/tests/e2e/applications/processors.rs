@@ -9,7 +9,7 @@ use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
 
 use super::session::until;
-use super::{run, start};
+use super::{keep_alives, run, start};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/processors.py");
 const PITFALLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../operator/cli/tests/cli/pitfalls.py");
@@ -43,8 +43,9 @@ fn nearly_equal_scores_in_a_stored_vector_point_to_the_processor() -> Result<()>
 fn the_applications_for_testing_advice_pass_the_linter_and_the_type_checker() -> Result<()> {
     let parts = Parts::locate()?;
     parts.ensure_python_tools(&Progress::new())?;
-    run(Command::new(parts.python_tools.join("bin/ruff")).args(["check", "--no-cache", SCRIPT, PITFALLS]))?;
+    let scripts = [SCRIPT, PITFALLS, keep_alives::SCRIPT];
+    run(Command::new(parts.python_tools.join("bin/ruff")).args(["check", "--no-cache"]).args(scripts))?;
     let mut mypy = Command::new("python3");
-    mypy.args(["-m", "mypy", "--strict", SCRIPT, PITFALLS]).env("PYTHONPATH", &parts.python_tools);
+    mypy.args(["-m", "mypy", "--strict"]).args(scripts).env("PYTHONPATH", &parts.python_tools);
     run(mypy.envs(parts.mypy_cache("advice"))).map(drop)
 }

@@ -1,0 +1,52 @@
+//! Event streams whose comments differ in every process.
+
+use anyhow::{Result, ensure};
+
+use super::session::{Session, until};
+use super::{problems, restore_second_agent, send, start};
+
+pub(super) const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/keep_alives.py");
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn comments_raise_no_alarm_in_a_restore_and_hide_no_divergence() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let session = start(directory.path(), &["--", "python3", SCRIPT])?;
+    count(&session, 1)?;
+    restore_second_agent(&session)?;
+    count(&session, 2)?;
+    until_equal(&session)?;
+    for alarm in ["DIVERGED", "NotDeterministic"] {
+        ensure!(!session.output().contains(alarm), "{}", session.output());
+    }
+
+    let (odd, _) = session.settled()?.remove(1);
+    send(&format!("http://{}", odd.application), "POST", "/count", &[], "")?;
+    session.write("POST", "/count", "3", "")?;
+    until("the divergence", || Ok(session.output().contains("DIVERGED").then_some(())))?;
+
+    odd.kill()?;
+    until_equal(&session)?;
+    count(&session, 4)?;
+    until_equal(&session)
+}
+
+/// Sends a command, whose client must get the comment too.
+fn count(session: &Session, expected: u32) -> Result<()> {
+    let (_, body) = session.write("POST", "/count", &expected.to_string(), "")?;
+    ensure!(body.starts_with(": ping ") && body.ends_with(&format!("data: {expected}\n\n")), "{body}");
+    Ok(())
+}
+
+/// Waits until all copies have the same digest and report no problem.
+fn until_equal(session: &Session) -> Result<()> {
+    until("equal digests", || {
+        let copies = session.settled()?;
+        let digest = &copies[0].1["digest"];
+        for (agent, replica) in &copies {
+            ensure!(!digest.is_null() && replica["digest"] == *digest, "{}: {replica}", agent.name);
+            ensure!(problems(agent)?.is_empty(), "{}: {:?}", agent.name, problems(agent)?);
+        }
+        Ok(Some(()))
+    })
+}
