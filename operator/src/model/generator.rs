@@ -4,8 +4,7 @@
 //! whose generator is older than 5.
 
 use decree_crds::DecisionEngine;
-use decree_crds::engine::agents::Agent;
-use decree_wire::hook::{Capability, GENERATOR_5, GENERATOR_5_LEVEL, newest_generator};
+use decree_wire::hook::{GENERATOR_5, GENERATOR_5_LEVEL, newest_generator};
 use decree_wire::settings::BASE_LEVEL;
 
 /// The type of that condition.
@@ -32,13 +31,6 @@ pub fn in_status(engine: &DecisionEngine, class: &str) -> Option<u32> {
     // An operator that predates the condition has only lower levels, and gives such a class its level's default.
     let implied = if level >= GENERATOR_5_LEVEL { GENERATOR_5 } else { newest_generator(level) };
     Some(reported.unwrap_or(implied))
-}
-
-/// Whether a class has a hook, and names no generator that is too old for `matchUrl`.
-#[must_use]
-pub fn may_route(class: &Agent) -> bool {
-    let can_route = |generator: i32| Capability::Routes.is_in(generator.unsigned_abs());
-    class.app.deterministic.as_ref().is_some_and(|hook| hook.generator.is_none_or(can_route))
 }
 
 fn parse(message: &str, class: &str) -> Option<u32> {

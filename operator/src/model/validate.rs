@@ -27,6 +27,7 @@ mod schedules;
 mod snapshots;
 mod subscriptions;
 
+pub use calls::may_route;
 pub use own_calls::{leads_to, own_call_warnings};
 pub use schedules::schedule_warnings;
 pub use subscriptions::{enrichment_warnings, subscription_warning};

@@ -1,12 +1,20 @@
 //! Validates which calls to upstreams are recorded, routed and streamed.
 
 use decree_crds::DecisionEngine;
+use decree_crds::engine::agents::Agent;
 use decree_crds::engine::upstreams::Upstream;
+use decree_wire::hook::Capability;
 use decree_wire::hook::route::{self, MAX_LIST, Prefix, Routes};
 
 use crate::model::conditions::ValidationErrors;
-use crate::model::generator::may_route;
 use crate::model::spec::Class;
+
+/// Whether a class has a hook, and names no generator that is too old for `matchUrl`.
+#[must_use]
+pub fn may_route(class: &Agent) -> bool {
+    let can_route = |generator: i32| Capability::Routes.is_in(generator.unsigned_abs());
+    class.app.deterministic.as_ref().is_some_and(|hook| hook.generator.is_none_or(can_route))
+}
 
 /// Adds the recorded upstreams to the settings of every class. Only a class with a hook gets their routes.
 pub(super) fn add(object: &DecisionEngine, classes: &mut [Class], errors: &mut ValidationErrors) {
