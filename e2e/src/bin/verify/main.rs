@@ -179,22 +179,22 @@ fn run_stages(runner: &Runner<'_>, is_temporary: bool, may_split: bool) -> Resul
     all([result, runner.progress.step("removing the test cluster", None, remove)])
 }
 
-/// Runs Clippy. With `full`, also checks the reduced builds and the documentation, which a change rarely breaks.
+/// Runs Clippy. With `full`, also checks the build without Kafka and the documentation, which a change rarely breaks.
 fn lint(cluster: &TestCluster, progress: &Progress, full: bool) -> Result<()> {
     let clippy = ["clippy", "--locked", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
     cargo(cluster, progress, "clippy", &clippy)?;
-    if !full {
-        return Ok(());
-    }
-    // Alone, the command's crate gets the sidecar and the operator without Kafka.
-    let without_kafka = ["clippy", "--locked", "--quiet", "--package", "decree-cli", "--", "-D", "warnings"];
-    cargo(cluster, progress, "clippy without Kafka", &without_kafka)?;
     progress.step("clippy for the quickstart", None, || {
         let mut clippy = install::cargo(cluster, &["clippy", "--locked", "--quiet", "--profile=quickstart"])?;
         clippy.args(["--package=decree-cli", "--bins", "--example=quickstart", "--example=credit"]);
         clippy.args(["--", "-D", "warnings"]).env("CARGO_ENCODED_RUSTFLAGS", "--cfg=decree_quickstart");
         install::check(&mut clippy, "cargo clippy")
     })?;
+    if !full {
+        return Ok(());
+    }
+    // Alone, the command's crate gets the sidecar and the operator without Kafka.
+    let without_kafka = ["clippy", "--locked", "--quiet", "--package", "decree-cli", "--", "-D", "warnings"];
+    cargo(cluster, progress, "clippy without Kafka", &without_kafka)?;
     progress.step("documentation", None, || {
         let mut doc = install::cargo(cluster, &["doc", "--locked", "--quiet", "--workspace", "--no-deps"])?;
         install::check(doc.env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
