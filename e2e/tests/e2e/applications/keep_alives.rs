@@ -6,12 +6,27 @@ use super::session::{Session, until};
 use super::{problems, restore_second_agent, send, start};
 
 pub(super) const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/keep_alives.py");
+/// Its snapshots hold the commands, whose responses a restore compares with the original ones.
+const ENGINE: &str = "
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: counter}
+spec:
+  consensusGroup: {name: counter}
+  snapshots: {}
+  agents:
+  - class: app
+    app: {port: 8000}
+    replicate: {rules: [{methods: [POST], pathPrefix: /count}]}
+";
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
 fn comments_raise_no_alarm_in_a_restore_and_hide_no_divergence() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let session = start(directory.path(), &["--", "python3", SCRIPT])?;
+    let manifest = directory.path().join("engine.yaml");
+    std::fs::write(&manifest, ENGINE)?;
+    let session = start(directory.path(), &["-f", &manifest.to_string_lossy(), "--", "python3", SCRIPT])?;
     count(&session, 1)?;
     restore_second_agent(&session)?;
     count(&session, 2)?;
