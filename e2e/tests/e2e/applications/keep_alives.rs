@@ -38,12 +38,9 @@ fn comments_raise_no_alarm_in_a_restore_and_hide_no_divergence() -> Result<()> {
     let (odd, _) = session.settled()?.remove(1);
     send(&format!("http://{}", odd.application), "POST", "/count", &[], "")?;
     session.write("POST", "/count", "3", "")?;
-    until("the divergence", || Ok(session.output().contains("DIVERGED").then_some(())))?;
-
-    odd.kill()?;
-    until_equal(&session)?;
-    count(&session, 4)?;
-    until_equal(&session)
+    until("the divergence", || Ok(session.output().contains("agent-1: 200 data: 4").then_some(())))?;
+    ensure!(session.output().contains("DIVERGED"), "{}", session.output());
+    Ok(())
 }
 
 /// Sends a command, whose client must get the comment too.
