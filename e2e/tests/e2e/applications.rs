@@ -74,13 +74,13 @@ fn lint_example(example: &Path, name: &str) -> Result<()> {
     run(mypy.current_dir(example)).map(drop)
 }
 
-/// Follows an example's `steps`. Its addresses, from port 8080 on, are those of the `classes`.
+/// Follows an example's `steps`. Port 8080 in a command stands for the first of `classes`, 8081 for the second.
 fn follow(terminal: &mut Terminal, session: &Session, classes: &[&str], steps: &[Step<'_>]) -> Result<()> {
     let mut output = String::new();
     for step in steps {
         match step {
             Step::Run(script) => {
-                // Reads can be stale, and a reader is slower than this test.
+                // Reads can be stale, and this test runs the next step sooner than a person would.
                 session.settled()?;
                 let mut script = (*script).to_owned();
                 for (port, class) in (8080..).zip(classes) {

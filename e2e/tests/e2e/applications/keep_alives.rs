@@ -22,21 +22,29 @@ spec:
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn comments_raise_no_alarm_in_a_restore_and_hide_no_divergence() -> Result<()> {
+fn comments_raise_no_alarm_in_a_restore_or_restart_and_hide_no_divergence() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let manifest = directory.path().join("engine.yaml");
     std::fs::write(&manifest, ENGINE)?;
-    let session = start(directory.path(), &["-f", &manifest.to_string_lossy(), "--", "python3", SCRIPT])?;
+    let arguments = ["-f", &manifest.to_string_lossy(), "--", "python3", SCRIPT];
+    let mut session = start(directory.path(), &arguments)?;
     count(&session, 1)?;
     restore_second_agent(&session)?;
     count(&session, 2)?;
     until_equal(&session)?;
+    ensure!(session.interrupt()?, "decree dev did not stop cleanly");
+    let before_restart = session.output();
+
+    let session = start(directory.path(), &arguments)?;
+    until_equal(&session)?;
+    let output = before_restart + &session.output();
     for alarm in ["DIVERGED", "NotDeterministic"] {
-        ensure!(!session.output().contains(alarm), "{}", session.output());
+        ensure!(!output.contains(alarm), "{output}");
     }
 
-    let (odd, _) = session.settled()?.remove(1);
-    send(&format!("http://{}", odd.application), "POST", "/count", &[], "")?;
+    // This request bypasses the log, so only one copy counts it.
+    let (diverged, _) = session.settled()?.remove(1);
+    send(&format!("http://{}", diverged.application), "POST", "/count", &[], "")?;
     session.write("POST", "/count", "3", "")?;
     until("the divergence", || Ok(session.output().contains("agent-1: 200 data: 4").then_some(())))?;
     ensure!(session.output().contains("DIVERGED"), "{}", session.output());
