@@ -282,6 +282,8 @@ impl ClientContext for Context {
             self.record_error(Code::BrokerTransportFailure, detail);
         } else if facility == "METADATA" {
             self.brokers.observe(message);
+        } else if facility == "REBOOTSTRAP" {
+            self.brokers.report_rebootstrap();
         } else if facility == "ERROR" && message.ends_with(" brokers are down") {
             // An admin client gets no error events, so librdkafka logs the outage instead.
             self.brokers.report_outage();

@@ -5,17 +5,27 @@
 //! its bootstrap servers at an outage.
 //!
 //! Clients with the same bootstrap servers share that knowledge, because a client may be replaced during the outage.
+//!
+//! librdkafka 2.16 can also skip that re-bootstrap. A metadata response that it handles just after the last broker went down
+//! cancels it, and every later one. The client would then try only the brokers' old addresses. So if no re-bootstrap is
+//! logged at an outage, the client adds its bootstrap servers again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 
 /// The most addresses that one client adds. librdkafka cannot remove one, and each takes a thread during an outage.
 const MAX_ADDED: usize = 32;
+/// How often one client may add its bootstrap servers again. librdkafka keeps a copy of the list each time.
+const MAX_REPEATS: usize = 1000;
+/// A re-bootstrap belongs to an outage if it is logged at most this long before or after the outage is reported.
+const REBOOTSTRAP_MARGIN: Duration = Duration::from_secs(1);
 
 /// The brokers in the latest metadata, as `host:port`.
 type Addresses = Mutex<Vec<String>>;
@@ -30,6 +40,7 @@ pub(crate) struct KnownBrokers {
     /// The start of the list that librdkafka is logging.
     partial: Mutex<Vec<String>>,
     outages: watch::Sender<()>,
+    last_rebootstrap: Arc<Mutex<Option<Instant>>>,
 }
 
 impl KnownBrokers {
@@ -57,8 +68,12 @@ impl KnownBrokers {
         self.outages.send_replace(());
     }
 
-    /// Passes the known brokers to `add` at each outage, separated by commas, for as long as `owner` exists. Does nothing
-    /// outside a Tokio runtime.
+    pub(crate) fn report_rebootstrap(&self) {
+        *self.last_rebootstrap.lock() = Some(Instant::now());
+    }
+
+    /// Passes the addresses that the client lacks to `add` at each outage, separated by commas, for as long as `owner`
+    /// exists. Does nothing outside a Tokio runtime.
     pub(crate) fn add_at_outages<T: Send + Sync + 'static>(
         &self,
         connection: &Connection,
@@ -68,19 +83,32 @@ impl KnownBrokers {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let mut outages = self.outages.subscribe();
         let latest = self.latest.clone();
+        let last_rebootstrap = self.last_rebootstrap.clone();
         let owner = Arc::downgrade(owner);
+        let add = move |addresses: &str| {
+            let Some(alive) = owner.upgrade() else { return };
+            add(&alive, addresses);
+            // This may have become the last reference, and closing a client blocks.
+            drop(tokio::task::spawn_blocking(move || drop(alive)));
+        };
+        let bootstrap_servers = connection.brokers();
         let mut servers: BTreeSet<String> = connection.bootstrap_servers.iter().cloned().collect();
         let max_servers = servers.len() + MAX_ADDED;
         runtime.spawn(async move {
+            let mut repeats = 0;
             while outages.changed().await.is_ok() {
+                let reported = Instant::now();
                 let mut new = latest.lock().clone();
                 new.retain(|address| servers.len() < max_servers && servers.insert(address.clone()));
-                if !new.is_empty()
-                    && let Some(alive) = owner.upgrade()
-                {
-                    add(&alive, &new.join(","));
-                    // This may have become the last reference, and closing a client blocks.
-                    drop(tokio::task::spawn_blocking(move || drop(alive)));
+                if !new.is_empty() {
+                    add(&new.join(","));
+                }
+
+                sleep(REBOOTSTRAP_MARGIN).await;
+                let was_skipped = last_rebootstrap.lock().is_none_or(|at| at + REBOOTSTRAP_MARGIN < reported);
+                if was_skipped && repeats < MAX_REPEATS {
+                    repeats += 1;
+                    add(&bootstrap_servers);
                 }
             }
         });
@@ -129,5 +157,33 @@ mod tests {
         list(&second, &["0/1: moved:1"]);
         assert_eq!(*first.latest.lock(), ["moved:1"]);
         assert!(unrelated.latest.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_bootstrap_servers_are_added_again_only_at_an_outage_without_a_rebootstrap() {
+        let connection = Connection::plain(["a:1", "b:1"], "test");
+        let known = KnownBrokers::of(&connection);
+        let added = Arc::new(Mutex::new(Vec::new()));
+        known.add_at_outages(&connection, &added, |added, new| added.lock().push(new.to_owned()));
+        list(&known, &["0/1: kafka-0:9092"]);
+
+        known.report_rebootstrap();
+        known.report_outage();
+        sleep(REBOOTSTRAP_MARGIN * 2).await;
+        known.report_outage();
+        sleep(REBOOTSTRAP_MARGIN / 2).await;
+        known.report_rebootstrap();
+        sleep(REBOOTSTRAP_MARGIN * 2).await;
+        assert_eq!(*added.lock(), ["kafka-0:9092"]);
+
+        known.report_outage();
+        sleep(REBOOTSTRAP_MARGIN * 2).await;
+        assert_eq!(*added.lock(), ["kafka-0:9092", "a:1,b:1"]);
+
+        for _ in 0..MAX_REPEATS {
+            known.report_outage();
+            sleep(REBOOTSTRAP_MARGIN * 2).await;
+        }
+        assert_eq!(added.lock().len(), 1 + MAX_REPEATS);
     }
 }
