@@ -49,7 +49,8 @@ async function serve(request, response) {
     response.write(piece);
   }
   if (ending === 'held') await once(signals, 'release');
-  if (ending === 'broken') response.socket.end();
+  // Node 26 passes a response's writes to the socket only after this tick.
+  if (ending === 'broken') setImmediate(() => request.socket.end());
   else if (ending !== 'open') response.end();
 }
 

@@ -46,7 +46,11 @@ async function startSidecar(test, { listen = { host: '127.0.0.1', port: 0 }, slo
 async function listen(server) {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address();
-  return { port, address: `127.0.0.1:${port}`, stop: () => server.close().closeAllConnections?.() };
+  const stop = () => {
+    server.close();
+    server.closeAllConnections?.();
+  };
+  return { port, address: `127.0.0.1:${port}`, stop };
 }
 
 /** Runs in a replica. It makes every name resolve to the loopback interface, and lists the names in `shared.lookups`. */
