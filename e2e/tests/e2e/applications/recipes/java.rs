@@ -93,6 +93,32 @@ fn langchain4j_with_keys_streams_stays_equal_and_repeats_no_model_call() -> Resu
     ensure_no_finding(&session)
 }
 
+#[test]
+#[ignore = "needs a JDK and LangChain4j: cargo verify --full"]
+fn langchain4j_stores_a_broken_answer_before_the_next_command() -> Result<()> {
+    let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    let recipes = Recipes::java()?;
+    let model = Model::start(&recipes)?;
+    // LangChain4j stores the partial answer after this callback, and so long after the response has ended.
+    let slow_callback = ".onError(error -> {
+        done.completeExceptionally(error);
+        try { Thread.sleep(2000); } catch (InterruptedException interrupted) {}
+    })";
+    recipes.replace("Assistant.java", ".onError(done::completeExceptionally)", slow_callback)?;
+    pass_replay_check(model.start_agent("LangChain4j")?, |session| {
+        chat::break_stream(session, &model, "/chat/ann/stream", "broken")?;
+        let answer = chat::ask(&session.url, "/chat/ann", "next", "\u{a0}")?;
+        for (agent, _) in session.settled()? {
+            let state = agent.get("/state")?;
+            let messages = state["ann"].as_array().context("find the conversation")?;
+            let types: Vec<_> = messages.iter().filter_map(|message| message["type"].as_str()).collect();
+            ensure!(types == ["SYSTEM", "USER", "AI", "USER", "AI"], "{}: {state}", agent.name);
+            ensure!(messages[2]["text"] == "Booked", "{}: {state}", agent.name);
+        }
+        Ok(vec![answer])
+    })
+}
+
 /// Sends a message from each user, and then a streamed one alone. Returns the answers.
 ///
 /// Half of the users stream too. The model responds only once all of them wait for it.

@@ -50,6 +50,7 @@ import dev.decree.hook.libraries.H2;
 import dev.decree.hook.libraries.HibernateIds;
 import dev.decree.hook.libraries.HibernateSets;
 import dev.decree.hook.libraries.HibernateValidator;
+import dev.decree.hook.libraries.LangChain4j;
 import dev.decree.hook.libraries.WebFlux;
 import dev.decree.hook.libraries.sqlite.Sqlite;
 import dev.decree.hook.servers.JdkServer;
@@ -142,6 +143,7 @@ final class Rules {
         add(HibernateSets.rules());
         add(HibernateValidator.rules());
         add(DroolsTimers.rules());
+        add(LangChain4j.rules());
     }
 
     /** Returns the edits that a class gets besides its rules. It need not have anything to apply them to. */

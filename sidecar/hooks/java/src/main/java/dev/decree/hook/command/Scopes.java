@@ -43,6 +43,7 @@ public final class Scopes {
         private final Scope scope;
         private final Initialization initialization;
         private String callSite;
+        private Runnable onExit;
 
         Frame(Frame parent, Scope scope, Initialization initialization) {
             this.parent = parent;
@@ -138,9 +139,27 @@ public final class Scopes {
     public static void exit() {
         Stack stack = STACKS.get();
         // The JDK erases the thread-local variables of some of its own threads.
-        if (stack.top.parent != null) {
-            stack.top = stack.top.parent;
+        Frame frame = stack.top;
+        if (frame.parent == null) {
+            return;
         }
+        stack.top = frame.parent;
+        if (frame.onExit != null) {
+            frame.onExit.run();
+        }
+    }
+
+    /**
+     * Runs an action at the next {@link #exit} from the current scope. Returns false instead if there is already one, or
+     * if the thread was started in this scope and so never leaves it.
+     */
+    public static boolean runAtExit(Runnable action) {
+        Frame frame = STACKS.get().top;
+        if (frame.parent == null || frame.onExit != null) {
+            return false;
+        }
+        frame.onExit = action;
+        return true;
     }
 
     /** Sets the scope in which a thread will start. */

@@ -2,6 +2,9 @@ package dev.decree.hook.handlers;
 
 import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Conditions;
+import dev.decree.hook.command.Scopes;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.IntSupplier;
 
 /**
@@ -9,6 +12,9 @@ import java.util.function.IntSupplier;
  * calls into the application is still in progress, in either order.
  */
 public final class Handler {
+    /** The handlers that {@linkplain #prolong prolong} a command. */
+    private static final Map<Command, Handler> BY_COMMAND = new ConcurrentHashMap<>();
+
     private final Handlers registry;
     private final Conditions conditions;
     private final long arrivedAt = System.nanoTime();
@@ -29,6 +35,14 @@ public final class Handler {
         this.registry = registry;
         this.conditions = conditions;
         this.clientPort = clientPort;
+    }
+
+    /** Keeps a command's handler from ending until the task that runs in this thread returns. */
+    public static void includeRunningTask(Command command) {
+        Handler handler = BY_COMMAND.get(command);
+        if (handler != null && Scopes.runAtExit(handler::exitCall)) {
+            handler.enterCall();
+        }
     }
 
     /** Records that the request has completed or failed, or that its connection is closed. It may be repeated. */
@@ -57,6 +71,7 @@ public final class Handler {
         if (!hasEnded) {
             command = prolonged;
             command.prolong();
+            BY_COMMAND.put(command, this);
         }
     }
 
@@ -64,6 +79,7 @@ public final class Handler {
         hasEnded = true;
         if (command != null) {
             command.endHandler();
+            BY_COMMAND.remove(command);
         }
     }
 
