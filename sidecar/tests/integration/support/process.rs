@@ -47,9 +47,9 @@ pub(crate) fn send_sigterm(child: &Child) {
     kill_process(Pid::from_child(child), Signal::TERM).unwrap();
 }
 
-/// Makes all further file writes fail, as on a full disk, by limiting the file size to one byte.
+/// Makes all further file writes fail, as on a full disk. A limit above zero would tear a write at the start of a file.
 pub(crate) fn refuse_writes(child: &Child) {
-    let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Fsize) };
+    let limit = Rlimit { current: Some(0), ..getrlimit(Resource::Fsize) };
     prlimit(Some(Pid::from_child(child)), Resource::Fsize, limit).unwrap();
 }
 
