@@ -86,6 +86,7 @@ impl Cluster {
     pub(crate) fn replace_pod(&mut self, index: usize) {
         tracing::info!(parent: &self.pods[index].span, "the pod is replaced");
         self.world.lock().count("pods replaced");
+        self.record_deletion(index);
         self.scheduler.kill(index);
         let pod = &mut self.pods[index];
         if pod.is_terminating() {
@@ -120,8 +121,15 @@ impl Cluster {
     /// Changes the indices of the later pods.
     pub(crate) fn remove_pod(&mut self, index: usize) {
         tracing::info!(parent: &self.pods[index].span, "the pod is gone");
+        self.record_deletion(index);
         self.scheduler.remove(index);
         self.pods.remove(index);
+    }
+
+    fn record_deletion(&self, index: usize) {
+        let pod = &self.pods[index];
+        let (class, name) = (pod.class(), pod.name().to_owned());
+        self.world.lock().damage[class].deleted_pods.insert(name);
     }
 
     /// Once the faults end, only the operator evicts, so that it counts the attempts at a command.

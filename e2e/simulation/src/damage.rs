@@ -60,6 +60,8 @@ pub(crate) struct Statement {
     pub(crate) agent: String,
     pub(crate) value: String,
     pub(crate) defect: Option<DefectId>,
+    /// The position at which the handover began, if this is a vote in one.
+    pub(crate) handover: Option<u64>,
 }
 
 /// A snapshot file with a changed byte.
@@ -87,6 +89,7 @@ pub(crate) struct Damage {
     pub(crate) statements: BTreeMap<(Subject, Position), Vec<Statement>>,
     /// When each agent appended its ballots, and whether they had a vote.
     pub(crate) ballots: BTreeMap<String, Vec<(Duration, bool)>>,
+    pub(crate) deleted_pods: BTreeSet<String>,
     pub(crate) file: Option<DamagedFile>,
 }
 

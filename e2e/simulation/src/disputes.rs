@@ -40,7 +40,8 @@ pub(crate) fn observe_note(world: &mut World, at: Position, text: &str) -> Optio
         let stopped = &note["handover"]["stopped"];
         (Subject::Vote, stopped["position"].as_u64()?, stopped["vote"].as_str()?.to_owned())
     };
-    observe(world, class, at, (subject, Position(last)), agent, value);
+    let handover = note["handover"]["stopped"]["begin"].as_u64();
+    observe(world, class, at, (subject, Position(last)), agent, value, handover);
     Some(())
 }
 
@@ -52,6 +53,7 @@ pub(crate) fn observe(
     about: (Subject, Position),
     agent: &str,
     value: String,
+    handover: Option<u64>,
 ) {
     let (subject, position) = about;
     // A failed state check says nothing about the state.
@@ -72,7 +74,7 @@ pub(crate) fn observe(
             damage.defects[id].contradicted_at.get_or_insert(at);
         }
     }
-    statements.push(Statement { agent: agent.into(), value, defect });
+    statements.push(Statement { agent: agent.into(), value, defect, handover });
 }
 
 /// Forgets the statements of deleted pods that had applied a skipped command. Even an intact agent differs from those.
@@ -143,7 +145,15 @@ pub(crate) fn check_snapshot(world: &mut World, snapshot: &StoredSnapshot) {
         return;
     }
     let fails_check = exported.is_some() && world.scenario.classes[class].has_state_check;
-    let mut earlier = votes.iter().take_while(|vote| vote.agent != *agent);
+    // Behind a poison command, several handovers stop at one position. A pod that voted in an earlier one and is gone was
+    // never compared with this pod. The guarantees state that limit.
+    let first_own = votes.iter().find(|vote| vote.agent == *agent);
+    let was_never_compared = |other: &Statement| {
+        damage.deleted_pods.contains(&other.agent)
+            && first_own.is_some_and(|own| own.handover != other.handover)
+    };
+    let earlier = votes.iter().take_while(|vote| vote.agent != *agent);
+    let mut earlier = earlier.filter(|other| !was_never_compared(other));
     let is_contested = earlier.any(|other| fails_check || own.is_some_and(|own| own.value != other.value));
     if is_contested || defect.contradicted_at.is_some_and(|at| at < *position) {
         return world

@@ -59,7 +59,7 @@ fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
                 if class == LONG_TURN_CLASS {
                     world.long_turns.rounds.push(*round);
                 }
-                disputes::observe(world, class, position, (Subject::Vote, *round), agent, hash.clone());
+                disputes::observe(world, class, position, (Subject::Vote, *round), agent, hash.clone(), None);
             }
         }
         NewEntry::Control(Control::Barrier(barrier)) => {
