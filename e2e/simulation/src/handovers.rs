@@ -111,6 +111,9 @@ fn check_abort(world: &mut World, begin: Position, attempt: &Attempt, why: &str)
     if why.contains("decree resync") && has_one_position && !world.may_have_diverged(ROLLING) {
         world.fail(&format!("all agents have the same state, but a handover was aborted because {why}"));
     }
+    if why.contains("which a pod has applied before") {
+        world.count("handovers refused before an applied command");
+    }
     let has_waited = why.contains("still in step Saving") || why.contains("not emitted yet");
     if has_waited && attempt.chosen.is_some() && attempt.is_late {
         world.fail(&format!("the resync at {begin} was not refused, but paused the class until {why}"));

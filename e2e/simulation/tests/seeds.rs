@@ -165,6 +165,13 @@ fn seeds_with_late_hashes_keep_every_invariant_with_every_feature() {
     }
 }
 
+/// In this seed, a class's only pod halts in its replay, and a handover then begins.
+#[test]
+fn a_handover_takes_no_acknowledged_command_from_a_pod_that_is_blocked_in_its_replay() {
+    let report = run_without_failure(1275..1276);
+    assert!(report.counts.contains_key("handovers refused before an applied command"), "{report:?}");
+}
+
 /// In these seeds, the handover begins before the pod has read the record that shows its missing write.
 #[test]
 fn a_write_that_fails_just_before_a_handover_reaches_no_snapshot_or_event() {

@@ -449,6 +449,15 @@ impl Note {
         }
     }
 
+    /// The record, if the entry is one of the history of `class`. It parses no other note.
+    pub(crate) fn history(body: &Body, class: &str) -> Option<HistoryRecord> {
+        let may_be_record = matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains("\"history\":"));
+        match may_be_record.then(|| Self::read(body, class))??.content {
+            Content::History(record) => Some(record),
+            _ => None,
+        }
+    }
+
     /// The agent, if the entry says that one of `class` is behind. It parses no other note.
     pub(crate) fn behind(body: &Body, class: &str) -> Option<String> {
         let may_be_behind =

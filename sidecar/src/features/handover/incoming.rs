@@ -159,6 +159,12 @@ pub(super) async fn activate(
     handover: &Handover,
     begin: Position,
 ) -> Result<(), Halt> {
+    // The old pod checks this too, but after a restart of its sidecar it may not have read the records.
+    let objection = handover.view().objection_to_position(begin);
+    if let Some(why) = objection {
+        handover.abort(begin, &why).await;
+        return Ok(());
+    }
     let replay = *handover.replay.lock();
     let origin = match replay {
         Some(replay) if replay.begin == begin => replay.origin,

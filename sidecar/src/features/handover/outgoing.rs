@@ -58,6 +58,10 @@ async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: P
     handover.announce(begin, HandoverNote::Stopped { begin, position, vote: vote.0.clone() }).await;
     let elected = Phase::Saving(agent, position);
     handover.wait(|view: &View| view.open(begin).is_some_and(|open| open.phase == elected)).await;
+    let objection = handover.view().objection_to_position(begin);
+    if let Some(why) = objection {
+        return handover.abort(begin, &why).await;
+    }
     if let Some(why) = provider::objection(replica.dispute(), handover, begin, &vote).await {
         return handover.abort(begin, &why).await;
     }

@@ -11,7 +11,7 @@ use decree_wire::rollout::{Role, Rollout, RolloutReport, StateSharing};
 use tokio::time::Instant;
 
 use super::resync_state::{Attempt, ResyncState};
-use crate::protocol::note::{HandoverNote, Offer, Presence};
+use crate::protocol::note::{HandoverNote, Note, Offer, Presence};
 use crate::protocol::revisions::{OpenHandover, Phase, Revisions, StoredRevisions};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::manifest::{Lineage, Manifest};
@@ -82,6 +82,8 @@ pub(crate) struct View {
     pub(super) owes_fitness: bool,
     /// The command at which the replica was blocked during the open handover.
     pub(super) blocked_at: Option<Position>,
+    /// The last command whose status a history record has. Clients may have seen its outcome.
+    last_recorded: Option<Position>,
     pub(super) shutdown: Shutdown,
     /// What each active agent last said about itself, and where.
     pub(super) peers: BTreeMap<String, (Position, Presence)>,
@@ -360,6 +362,11 @@ impl View {
         }
         self.next = entry.position.next();
         self.has_settings |= matches!(entry.body, Body::Control(Control::Settings(_)));
+        if let Some(record) = Note::history(&entry.body, &self.own.class)
+            && record.first().is_some()
+        {
+            self.last_recorded = self.last_recorded.max(Some(record.last));
+        }
         let note = self.revisions.observe(entry, &self.own.class);
         let is_change = self.revisions.changed == entry.position;
         self.track_open();
@@ -454,6 +461,21 @@ impl View {
                 format!("it was still in step {:?} after the rollout.timeout of {timeout:?}", open.step())
             }
             _ => return None,
+        })
+    }
+
+    /// Why this handover must not take effect, if it would give the new revision a command that the old one has applied.
+    ///
+    /// Blocked agents stop before their command. In a replay, that command and later ones may already be acknowledged.
+    pub(super) fn objection_to_position(&self, begin: Position) -> Option<String> {
+        let open = self.open(begin).filter(|open| open.request.revision.is_some())?;
+        let (Phase::Saving(_, position) | Phase::Loading(position)) = open.phase else { return None };
+        (self.last_recorded > Some(position)).then(|| {
+            format!(
+                "the class is blocked at position {}, which a pod has applied before. Delete the halted pods, or \
+                 release the fix with rollout.strategy: Replay",
+                position.next()
+            )
         })
     }
 
