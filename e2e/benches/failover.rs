@@ -5,11 +5,14 @@
 //! fault ten times, and prints the time to the next response through another pod. Pass `-- --times 3` for
 //! fewer repetitions, or `--bed NAME` to use another test cluster and leave it running.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use decree_bench::builds::sidecar_or_build;
 use decree_bench::numbers::{ms, percentile};
+use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::faults::failover::FailoverFault;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::progress::Progress;
@@ -33,6 +36,9 @@ struct Arguments {
     /// Skip installing Decree
     #[arg(long)]
     installed: bool,
+    /// Use this sidecar binary instead of building one
+    #[arg(long, conflicts_with = "installed")]
+    sidecar: Option<PathBuf>,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -42,21 +48,34 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
     let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(DEFAULT_CLUSTER))?;
-    if !arguments.installed {
-        install::prepare(&cluster, &progress)?;
-        install::build(&cluster, &progress)?;
-    }
-    let cluster = TestCluster::up(cluster.name(), &progress)?;
-    if !arguments.installed {
-        install::load_images(&cluster, &progress)?;
-        install::helm(&cluster, &progress)?;
-    }
+    let cluster = if arguments.installed {
+        TestCluster::up(cluster.name(), &progress)?
+    } else {
+        start_and_install(&cluster, arguments.sidecar, &progress)?
+    };
     let measured =
         cluster.inside(|| cluster.in_namespace("failover", |namespace| run(namespace, arguments.times)));
     match arguments.bed {
         Some(_) => measured,
         None => measured.and(cluster.down()),
     }
+}
+
+/// Installs Decree as the tests do, but with an optimized sidecar.
+fn start_and_install(
+    cluster: &TestCluster,
+    sidecar: Option<PathBuf>,
+    progress: &Progress,
+) -> Result<TestCluster> {
+    install::prepare(cluster, progress)?;
+    install::build(cluster, progress)?;
+    let sidecar = sidecar_or_build(sidecar, cluster, progress)?;
+    let cluster = TestCluster::up(cluster.name(), progress)?;
+    install::load_images(&cluster, progress)?;
+    let containerfile = install::workspace().join("sidecar/Containerfile");
+    images::load(&cluster, &Image::of_containerfile(&cluster.image("sidecar"), &containerfile, &sidecar)?)?;
+    install::helm(&cluster, progress)?;
+    Ok(cluster)
 }
 
 fn run(namespace: &Namespace, times: usize) -> Result<()> {
