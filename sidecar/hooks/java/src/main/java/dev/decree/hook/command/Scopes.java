@@ -150,8 +150,8 @@ public final class Scopes {
     }
 
     /**
-     * Runs an action at the next {@link #exit} from the current scope. Returns false instead if there is already one, or
-     * if the thread was started in this scope and so never leaves it.
+     * Runs an action at the next {@link #exit} from the current scope. Returns false instead if there is already one,
+     * or if the thread was started in this scope and so never leaves it.
      */
     public static boolean runAtExit(Runnable action) {
         Frame frame = STACKS.get().top;

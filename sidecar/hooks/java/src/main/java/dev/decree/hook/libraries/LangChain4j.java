@@ -14,8 +14,8 @@ import java.util.List;
 /**
  * Makes the task in which LangChain4j reads a stream a part of the command's handler.
  *
- * <p>If the stream breaks, that task first calls {@code onError}, after which the application ends its response. It then
- * adds the partial answer to the chat memory. The next command would race with that.
+ * <p>If the stream breaks, that task first calls {@code onError}, after which the application ends its response.
+ * It then adds the partial answer to the chat memory. The next command would race with that.
  */
 public final class LangChain4j {
     private static final String PARSER = "dev/langchain4j/http/client/sse/DefaultServerSentEventParser";
