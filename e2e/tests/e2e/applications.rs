@@ -74,7 +74,8 @@ fn lint_example(example: &Path, name: &str) -> Result<()> {
     run(mypy.current_dir(example)).map(drop)
 }
 
-/// Follows an example's `steps`. Port 8080 in a command stands for the first of `classes`, 8081 for the second.
+/// Runs an example's `steps`. In each command, it replaces `localhost:8080` with the address of the first of `classes`,
+/// and `localhost:8081` with that of the second.
 fn follow(terminal: &mut Terminal, session: &Session, classes: &[&str], steps: &[Step<'_>]) -> Result<()> {
     let mut output = String::new();
     for step in steps {

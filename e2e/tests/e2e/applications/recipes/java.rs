@@ -99,7 +99,7 @@ fn langchain4j_stores_a_broken_answer_before_the_next_command() -> Result<()> {
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let recipes = Recipes::java()?;
     let model = Model::start(&recipes)?;
-    // LangChain4j stores the partial answer after this callback, and so long after the response has ended.
+    // LangChain4j stores the partial answer after this callback returns, which is now 2 s after the response.
     let slow_callback = ".onError(error -> {
         done.completeExceptionally(error);
         try { Thread.sleep(2000); } catch (InterruptedException interrupted) {}
