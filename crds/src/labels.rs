@@ -1,8 +1,5 @@
 //! The single definition of every label, annotation, field manager and derived object name.
 
-#[doc(hidden)]
-pub use crate::compat::in_labels::*;
-
 /// Prefix of all Decree labels and annotations.
 pub const PREFIX: &str = "decree.dev/";
 /// Pod label that enables injection and names the pod's engine.

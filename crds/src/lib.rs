@@ -33,7 +33,6 @@ extern crate self as kube;
 extern crate self as schemars;
 
 mod additions;
-mod compat;
 pub mod engine;
 pub mod group;
 pub mod labels;

@@ -9,8 +9,6 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::TestCluster;
 use crate::cluster::images::{self, Image};
 pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
-#[doc(hidden)]
-pub use crate::compat::in_install::*;
 use crate::parts::progress::Progress;
 use crate::parts::{Parts, Release};
 use crate::util::command::run_uncaptured;

@@ -48,8 +48,6 @@ pub mod install;
 
 pub mod client;
 
-mod compat;
-
 pub use cluster::TestCluster;
 pub use cluster::images::Image;
 pub use fixtures::namespace::Namespace;

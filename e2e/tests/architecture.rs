@@ -108,18 +108,6 @@ fn top_level_modules_and_their_children_import_without_cycles() {
 }
 
 #[test]
-fn only_compatibility_re_exports_name_the_compat_module() {
-    for folder in ["crds", "crds/wire", "sidecar", "sidecar/kafka", "operator"] {
-        for file in tree::files(&root().join(folder)) {
-            let text = std::fs::read_to_string(&file).unwrap();
-            for line in text.lines().map(str::trim_start).filter(|line| line.contains("compat::")) {
-                assert!(line.starts_with("pub use ") && line.ends_with("::*;"), "{}: {line}", file.display());
-            }
-        }
-    }
-}
-
-#[test]
 fn unsafe_code_is_in_one_module() {
     let allowing: Vec<_> = CRATES
         .iter()

@@ -56,9 +56,3 @@ pub mod runtime;
 pub mod simulation;
 #[cfg(feature = "controller")]
 pub mod telemetry;
-
-#[cfg(feature = "controller")]
-mod compat;
-#[cfg(feature = "controller")]
-#[doc(hidden)]
-pub use compat::*;

@@ -22,7 +22,6 @@ mod pod_identity;
 pub mod pulsar;
 pub(crate) mod quantity;
 pub mod reasons;
-mod released_names;
 pub mod resync;
 mod rules;
 pub mod secrets;

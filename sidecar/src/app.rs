@@ -18,9 +18,6 @@ pub(crate) mod request_summary;
 pub mod scripted;
 pub(crate) mod speed;
 
-#[doc(hidden)]
-pub use crate::compat::in_app::*;
-
 /// Client for the application that runs in this sidecar's pod.
 #[async_trait]
 pub trait App: Send + Sync + fmt::Debug {

@@ -14,9 +14,6 @@ pub(crate) mod import;
 pub(crate) mod signing_key;
 pub mod watcher;
 
-#[doc(hidden)]
-pub use crate::compat::in_config::*;
-
 /// Settings that are fixed at process start.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Config {

@@ -67,8 +67,5 @@ pub mod fuzz;
 #[doc(hidden)]
 pub mod simulation;
 
-mod compat;
-#[doc(hidden)]
-pub use compat::*;
 #[cfg(decree_quickstart)]
 pub use util::left_out;

@@ -24,9 +24,6 @@ pub mod memory;
 pub(crate) mod shifted;
 pub mod switch;
 
-#[doc(hidden)]
-pub use crate::compat::in_log::*;
-
 /// One engine's totally ordered log.
 ///
 /// - Positions MUST increase with every append and MUST NOT be reused within an incarnation. They MAY have

@@ -90,9 +90,6 @@ pub use status::resolution::{KnownCommand, Resolution};
 pub(crate) use values::Values;
 pub(crate) use wiring::Wiring;
 
-#[doc(hidden)]
-pub use crate::compat::in_replica::*;
-
 /// The state machine of one agent.
 #[derive(Debug)]
 pub struct Replica {

@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
-#[doc(hidden)]
-pub use crate::compat::in_ancestor::*;
-
 /// Gap between the last known position and the first position of a new epoch, to cover positions that were
 /// assigned but never observed. Small compared with the deduplication window, which is measured in positions.
 pub const MARGIN: u64 = 65_536;

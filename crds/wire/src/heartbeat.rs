@@ -8,9 +8,6 @@ use crate::rollout::{MAX_REVISION, Role, RolloutReport};
 use crate::snapshot::SnapshotReport;
 use crate::subscription::SubscriptionReport;
 
-#[doc(hidden)]
-pub use crate::compat::in_heartbeat::*;
-
 /// An agent's status report. On the heartbeats topic, it is the JSON value of a record.
 ///
 /// Unknown fields are ignored, because heartbeats do not affect replica state.

@@ -14,7 +14,6 @@ pub mod ancestor;
 pub mod attributes;
 pub mod command;
 pub mod comparison;
-mod compat;
 pub mod control;
 pub mod crdt;
 pub mod delivery;

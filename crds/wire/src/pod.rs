@@ -42,9 +42,6 @@ pub fn memory_for_bodies(max_body: usize) -> u64 {
 pub mod port {
     use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-    #[doc(hidden)]
-    pub use crate::compat::in_pod_port::*;
-
     /// The local API for the application. Bound to localhost.
     pub const API: u16 = 7070;
     /// `/livez`, `/readyz`, `/metrics` and `/status`. Reachable from outside the pod.

@@ -3,9 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::in_probe::*;
-
 /// Path on [`crate::pod::port::HEALTH`] that serves the application container's liveness probe.
 pub const PATH: &str = "/application/livez";
 

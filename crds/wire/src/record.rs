@@ -20,9 +20,6 @@ use crate::position::Position;
 use crate::settings::{IMPORT_LEVEL, SCHEDULES_LEVEL, SUBSCRIPTIONS_LEVEL, TOTALS_LEVEL};
 use crate::shown::truncate;
 
-#[doc(hidden)]
-pub use crate::compat::in_record::*;
-
 /// Maximum payload size; a larger record is void. Agents hold two copies of a record during delivery.
 pub const MAX_VALUE: usize = 16 << 20;
 /// Maximum number of headers in a record, including those of other tools.

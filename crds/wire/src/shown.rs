@@ -1,8 +1,5 @@
 //! Truncates untrusted text for messages, so that one record cannot fill a status or heartbeat.
 
-#[doc(hidden)]
-pub use crate::compat::in_shown::*;
-
 /// Maximum number of characters kept.
 const MAX_CHARS: usize = 80;
 

@@ -9,10 +9,10 @@ use super::tree::{Modules, parse};
 /// For each module, the modules that it imports.
 pub(crate) type Edges = BTreeMap<String, BTreeSet<String>>;
 
-/// Leaves out the crate root and `compat`, which re-export from every module.
+/// Leaves out the crate root, which may re-export from every module.
 pub(crate) fn edges(modules: &Modules) -> Edges {
     let mut edges = Edges::new();
-    for (name, file) in modules.iter().filter(|(name, _)| !name.is_empty() && !name.starts_with("compat")) {
+    for (name, file) in modules.iter().filter(|(name, _)| !name.is_empty()) {
         let mut paths = Paths { module: name.split("::").map(str::to_owned).collect(), found: Vec::new() };
         paths.visit_file(&parse(file));
         let named = paths.found.iter().filter_map(|path| deepest(path, modules));

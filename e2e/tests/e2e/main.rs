@@ -8,6 +8,5 @@ mod applications;
 mod cluster;
 mod guarantees;
 mod installation;
-mod released_paths;
 mod serial;
 mod shipping;

@@ -36,9 +36,6 @@ use crate::telemetry::metrics::Metrics;
 use engines::Cached;
 use review::Reviewer;
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_admission_webhook::*;
-
 /// Timeout for the TLS handshake, and for a connection's first request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connection limit. Each API server uses one or two, and idle connections are evicted to admit them.

@@ -14,9 +14,6 @@ use crate::model::spec::{Class, Engine};
 
 pub use crate::model::conditions::format_names;
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_kubernetes_pods::*;
-
 /// Whether the pod is terminating.
 #[must_use]
 pub fn is_terminating(pod: &Pod) -> bool {

@@ -8,9 +8,6 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 use super::ca::{self, Material};
 use super::profile::{Name, Profile};
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_pki_rotation::*;
-
 /// The next action. A string payload is the reason, for logging.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {

@@ -16,9 +16,6 @@ use crate::kubernetes::pods;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_remediation_evict::*;
-
 /// Why a pod must be replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {

@@ -21,9 +21,6 @@ use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
 use crate::resources;
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_remediation_protection::*;
-
 /// The budgets and policies to apply or delete.
 #[derive(Debug, Default, PartialEq)]
 pub struct Guards {

@@ -7,7 +7,6 @@ mod golden;
 mod injection;
 mod markdown;
 mod reference;
-mod released_paths;
 mod selection;
 mod spellings;
 mod webhook;

@@ -20,13 +20,10 @@
 //! needs neither librdkafka nor OpenSSL.
 
 mod allocator;
-mod compat;
 mod connection;
 mod native;
 
 pub use allocator::{prepare_heap, release_large_blocks, share_heap, trim_heap_periodically};
-#[doc(hidden)]
-pub use compat::in_root::*;
 pub use connection::{
     ClientCertificate, Connection, Mechanism, OAuth, ProducerSettings, Sasl, Tls, sts_endpoint,
 };

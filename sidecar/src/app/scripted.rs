@@ -11,9 +11,6 @@ use tokio::sync::Notify;
 
 use super::{App, Connected, Delivery, DeliveryError, HealthError, Omitted, Outcome};
 
-#[doc(hidden)]
-pub use crate::compat::in_app_scripted::*;
-
 /// The scripted result of one delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScriptedResponse {

@@ -19,9 +19,6 @@ mod features;
 
 pub use features::FeatureCredentials;
 
-#[doc(hidden)]
-pub use crate::compat::in_config_credentials::*;
-
 /// The loaded credentials. They are never logged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {

@@ -11,9 +11,6 @@ use tokio::sync::watch;
 
 use super::{Batch, Error, Log, NewEntry, Reader};
 
-#[doc(hidden)]
-pub use crate::compat::in_log_switch::*;
-
 /// Delegates every call to the current connection.
 #[derive(Debug)]
 pub struct SwitchableLog(watch::Sender<Arc<dyn Log>>);

@@ -28,8 +28,6 @@ mod upstreams;
 
 use state::ApiState;
 
-#[doc(hidden)]
-pub use crate::compat::service_names::in_server_api::*;
 pub use drain::{Error as DrainError, request_drain};
 
 /// Connection limit. Applies separately to the TCP port and the Unix socket.

@@ -35,7 +35,6 @@ mod pulsar_log;
 mod quota;
 mod raft;
 mod recorded_calls;
-mod released_paths;
 mod replica;
 mod schedules;
 mod sick_members;

@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
 
-#[doc(hidden)]
-pub use crate::compat::in_document_skips::*;
-
 /// Maximum number of skipped commands, which keeps the configuration small.
 pub const MAX_SKIPPED: usize = 64;
 

@@ -5,7 +5,6 @@ pub mod builds;
 mod ca;
 pub mod chart;
 pub mod clients;
-mod compat;
 mod config;
 pub mod counter;
 pub mod dev_arguments;

@@ -18,10 +18,6 @@ use super::snapshot_volume::SnapshotVolume;
 use super::volumes;
 use crate::model::mesh;
 
-#[cfg(feature = "controller")]
-#[doc(hidden)]
-pub use crate::compat::support_names::in_admission_inject_container::*;
-
 /// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
 pub const MESH: [&str; 2] = mesh::PROXIES;
 

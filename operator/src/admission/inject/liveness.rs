@@ -11,10 +11,6 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::persistence::SurvivingVolumes;
 
-#[cfg(feature = "controller")]
-#[doc(hidden)]
-pub use crate::compat::support_names::in_admission_inject_liveness::*;
-
 /// Probe timeout in seconds. The sidecar responds from memory, so it is slow only on a CPU-starved node.
 const TIMEOUT: i32 = 2;
 

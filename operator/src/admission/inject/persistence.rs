@@ -7,10 +7,6 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, Volume};
 
 use super::volumes::NAMES;
 
-#[cfg(feature = "controller")]
-#[doc(hidden)]
-pub use crate::compat::support_names::in_admission_inject_persistence::*;
-
 /// The application's writable volumes, excluding scratch volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SurvivingVolumes {

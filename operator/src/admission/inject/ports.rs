@@ -4,10 +4,6 @@
 use k8s_openapi::api::core::v1::{Container, ContainerPort, HTTPGetAction, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-#[cfg(feature = "controller")]
-#[doc(hidden)]
-pub use crate::compat::support_names::in_admission_inject_ports::*;
-
 /// The container port entries to redirect to the sidecar: TCP entries for `port` that have a name (used by
 /// Services and policies) or a `hostPort`. Other entries do not affect routing.
 pub fn redirected(application: &Container, port: i32) -> impl Iterator<Item = (usize, &ContainerPort)> {

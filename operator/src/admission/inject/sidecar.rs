@@ -12,10 +12,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use crate::model::quantity::bytes;
 use crate::model::validate::raised_body_limit;
 
-#[cfg(feature = "controller")]
-#[doc(hidden)]
-pub use crate::compat::support_names::in_admission_inject_sidecar::*;
-
 /// The configurable settings of the injected container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sidecar {

@@ -10,9 +10,6 @@ use super::pod::QueriedPod;
 use crate::admission::inject::metadata::Status;
 use crate::model::conditions::{Alert, Problem};
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_backend_raft_durability::*;
-
 /// The durability for a group that starts now.
 ///
 /// The default is `Published` if all disks are ephemeral and the group can recover from its decisions topic.

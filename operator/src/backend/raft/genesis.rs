@@ -8,9 +8,6 @@ use decree_wire::position::{Incarnation, Position};
 
 use super::facts::Lost;
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_backend_raft_genesis::*;
-
 /// The status form of a genesis that no member has been asked to start yet.
 #[must_use]
 pub fn to_status(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {

@@ -9,9 +9,6 @@ use kube::ResourceExt;
 
 use super::client::Agent;
 
-#[doc(hidden)]
-pub use crate::compat::support_names::in_backend_raft_pod::*;
-
 /// A pod and the member state that its sidecar reported.
 #[derive(Clone, Debug)]
 pub struct QueriedPod {

@@ -21,9 +21,6 @@ use crate::model::conditions::Alert;
 use crate::remediation::backoff::Backoff;
 use crate::remediation::detector::suspect::{Liveness, View};
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_cache_acls::*;
-
 /// Interval between checks after a success. ACLs can be revoked.
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval between checks while agents are unhealthy.

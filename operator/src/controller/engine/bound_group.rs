@@ -20,9 +20,6 @@ use crate::controller::context::Context;
 use crate::pki::{secret, webhook};
 use crate::resources;
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_bound_group::*;
-
 /// An engine's view of its group.
 #[derive(Clone, Debug, Default)]
 pub struct GroupView {

@@ -6,9 +6,6 @@ use decree_crds::DecisionEngine;
 use decree_crds::group::status::EngineStatus;
 use kube::ResourceExt;
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_group_binding::*;
-
 /// The name of the group that an engine references.
 #[must_use]
 pub fn group_of(engine: &DecisionEngine) -> Option<&str> {

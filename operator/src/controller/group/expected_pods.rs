@@ -9,9 +9,6 @@ use kube::ResourceExt;
 
 use crate::kubernetes::pods;
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_group_expected_pods::*;
-
 /// Maps existing pods and missing member pods to their StatefulSet, or to `None` for a running pod without
 /// one. Terminating pods of other controllers are omitted, because their replacements' names are unknown.
 #[must_use]

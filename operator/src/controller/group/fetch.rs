@@ -30,9 +30,6 @@ use crate::controller::cache::groups::Survey;
 use crate::controller::context::Context;
 use crate::kubernetes::pods;
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_group_fetch::*;
-
 /// Timeout for one member state query. A hung sidecar must not delay its own replacement.
 const MEMBER_QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum number of concurrent queries.

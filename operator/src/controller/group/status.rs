@@ -13,9 +13,6 @@ use crate::backend::raft::view::{Health, View};
 use crate::controller::conditions::{Conditions, READY, RECONCILING};
 use crate::model::conditions::{Alert, Problem};
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_group_status::*;
-
 const QUORUM: &str = "Quorum";
 /// The committed position is written immediately once it has advanced by more than this.
 const MAX_COMMITTED_LAG: i64 = (MARGIN / 2).cast_signed();

@@ -147,7 +147,7 @@ fn is_camel_case(text: &str) -> bool {
 /// The Rust code below `path`, without its tests.
 fn sources(path: &Path) -> Vec<String> {
     let name = path.file_name().unwrap().to_str().unwrap();
-    if ["tests", "fixture", "compat"].iter().any(|word| name.contains(word)) {
+    if ["tests", "fixture"].iter().any(|word| name.contains(word)) {
         return Vec::new();
     }
     if path.is_dir() {

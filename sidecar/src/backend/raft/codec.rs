@@ -17,9 +17,6 @@ use decree_wire::command::Command;
 use decree_wire::record::{self, Record};
 use xxhash_rust::xxh3::xxh3_64;
 
-#[doc(hidden)]
-pub use crate::compat::backend_names::in_codec::*;
-
 const RECORD: u8 = 1;
 const PUBLISHED: u8 = 2;
 const INGESTED: u8 = 3;

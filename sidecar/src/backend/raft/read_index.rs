@@ -21,9 +21,6 @@ mod quorum;
 pub(super) use quorum::is_quorum;
 use quorum::{QUORUM_TIMEOUT, QuorumCheck, Term};
 
-#[doc(hidden)]
-pub use crate::compat::backend_names::in_read_index::*;
-
 /// Maximum number of callers waiting for the next request.
 const MAX_WAITERS: usize = 4096;
 /// Timeout for getting a read index, including finding the leader and waiting for its disk.

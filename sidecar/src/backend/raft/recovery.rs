@@ -24,9 +24,6 @@ pub(crate) mod repair;
 pub mod restore;
 pub(crate) mod startup;
 
-#[doc(hidden)]
-pub use crate::compat::backend_names::in_recovery::*;
-
 const FILE_NAME: &str = "recovery";
 const TEMP_FILE_NAME: &str = "recovery.new";
 

@@ -39,9 +39,6 @@ use crate::model::spec::{Backend, Engine};
 use crate::remediation::detector::suspect::AgentView;
 use crate::remediation::poison;
 
-#[doc(hidden)]
-pub use crate::compat::controller_names::in_plan_skip::*;
-
 /// The result of one planning step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SkipPlan {

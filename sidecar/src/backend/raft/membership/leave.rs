@@ -14,9 +14,6 @@ use crate::backend::raft::read_index;
 use crate::backend::raft::transport::rpc::{RpcRequest, RpcResponse};
 use crate::backend::raft::types::{Member, MemberId};
 
-#[doc(hidden)]
-pub use crate::compat::backend_names::in_leave::*;
-
 /// Interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for one member's response.
