@@ -1,6 +1,5 @@
 //! The `DecisionEngine` custom resource.
 
-pub mod additions;
 pub mod agents;
 pub mod authorize;
 pub mod bucket;
@@ -12,6 +11,7 @@ pub mod events;
 pub mod failure_detection;
 pub mod import;
 pub mod kafka;
+pub mod overload;
 pub mod pulsar;
 pub mod quota;
 pub mod receive;
@@ -25,7 +25,7 @@ pub mod telemetry;
 pub mod tls;
 pub mod upstreams;
 
-use kube::KubeSchema;
+use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use agents::Agent;
@@ -36,6 +36,7 @@ use events::Events;
 use failure_detection::FailureDetection;
 use import::Import;
 use kafka::Kafka;
+use overload::Overload;
 use pulsar::Pulsar;
 use quota::Quota;
 use schedules::Schedule;
@@ -49,7 +50,30 @@ use upstreams::Upstream;
 /// Desired state of an engine: its ordering backend and the agent classes that apply its log.
 ///
 /// Set `consensusGroup`, `kafka` or both, or else `pulsar`. See docs/concepts.md#choosing-a-backend.
-#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[kube(
+    group = "decree.dev",
+    version = "v1alpha1",
+    kind = "DecisionEngine",
+    plural = "decisionengines",
+    shortname = "deng",
+    category = "decree",
+    namespaced,
+    status = "DecisionEngineStatus",
+    derive = "PartialEq",
+    doc = "A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod labeled `decree.dev/engine`.",
+    validation = Rule::new("self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
+        .message("metadata.name must be a DNS label of at most 40 characters, because it is used in Secret names, topic names and pod labels. Choose a shorter name without dots."),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Order", type_ = "string", json_path = ".status.order"),
+    printcolumn(name = "Agents", type_ = "string", json_path = ".status.agents.summary", description = "Ready agents out of the total"),
+    printcolumn(name = "Head", type_ = "integer", json_path = ".status.head", description = "Next position in the log"),
+    printcolumn(name = "Lag", type_ = "string", json_path = ".status.lag", description = "Lag of the slowest agent"),
+    printcolumn(name = "Version", type_ = "integer", json_path = ".status.version", description = "Command version of the log"),
+    printcolumn(name = "Digests", type_ = "string", json_path = ".status.digests"),
+    printcolumn(name = "Snapshot", type_ = "date", priority = 1, json_path = ".status.snapshots[0].time", description = "Age of the first class's newest snapshot"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
+)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.kafka) || has(self.consensusGroup) || has(self.pulsar)")
@@ -170,29 +194,16 @@ pub struct DecisionEngineSpec {
     /// require the token in the Secret `decree-ENGINE.api`. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restrict_local_api: bool,
+    /// What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<Overload>,
 }
 
-crate::additions::resource::define! {
-    /// A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod
-    /// labeled `decree.dev/engine`.
-    DecisionEngine { spec: DecisionEngineSpec, status: DecisionEngineStatus }
-}
-
-impl DecisionEngine {
-    /// The buckets that `spec.snapshots` names. A valid spec has at most one.
-    #[must_use]
-    pub fn buckets(&self) -> Vec<Bucket> {
-        let Some(snapshots) = &self.spec.snapshots else { return Vec::new() };
-        let added = self.spec_additions().snapshots;
-        let azure = added.azure.map(|azure| Bucket::azure(azure.container, azure.prefix.unwrap_or_default()));
-        let gcs = added.gcs.map(|gcs| Bucket::gcs(gcs.bucket, gcs.prefix.unwrap_or_default()));
-        [snapshots.s3.clone().map(Bucket::from), azure, gcs].into_iter().flatten().collect()
-    }
-
+impl DecisionEngineSpec {
     /// The bucket that stores the snapshots.
     #[must_use]
     pub fn bucket(&self) -> Option<Bucket> {
-        self.buckets().into_iter().next()
+        self.snapshots.as_ref()?.buckets().into_iter().next()
     }
 
     /// Whether the snapshots are in a bucket that all agents share, and not on each member's volume.
@@ -200,42 +211,4 @@ impl DecisionEngine {
     pub fn has_bucket(&self) -> bool {
         self.bucket().is_some()
     }
-}
-
-/// The resource as the API server stores it, with its additions.
-mod stored {
-    use kube::CustomResource;
-    use schemars::JsonSchema;
-    use serde::{Deserialize, Serialize};
-
-    use super::additions::{SpecAdditions, StatusAdditions};
-    use crate::additions::Extended;
-
-    #[derive(CustomResource, JsonSchema, Clone, Debug, Serialize, Deserialize)]
-    #[kube(
-        group = "decree.dev",
-        version = "v1alpha1",
-        kind = "DecisionEngine",
-        plural = "decisionengines",
-        shortname = "deng",
-        category = "decree",
-        namespaced,
-        status = "DecisionEngineStatus",
-        doc = "A DecisionEngine is a totally ordered log of commands and the agents that apply it. An agent is a pod labeled `decree.dev/engine`.",
-        validation = Rule::new("self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
-            .message("metadata.name must be a DNS label of at most 40 characters, because it is used in Secret names, topic names and pod labels. Choose a shorter name without dots."),
-        printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
-        printcolumn(name = "Order", type_ = "string", json_path = ".status.order"),
-        printcolumn(name = "Agents", type_ = "string", json_path = ".status.agents.summary", description = "Ready agents out of the total"),
-        printcolumn(name = "Head", type_ = "integer", json_path = ".status.head", description = "Next position in the log"),
-        printcolumn(name = "Lag", type_ = "string", json_path = ".status.lag", description = "Lag of the slowest agent"),
-        printcolumn(name = "Version", type_ = "integer", json_path = ".status.version", description = "Command version of the log"),
-        printcolumn(name = "Digests", type_ = "string", json_path = ".status.digests"),
-        printcolumn(name = "Snapshot", type_ = "date", priority = 1, json_path = ".status.snapshots[0].time", description = "Age of the first class's newest snapshot"),
-        printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
-    )]
-    #[serde(transparent)]
-    pub struct DecisionEngineSpec(pub Extended<super::DecisionEngineSpec, SpecAdditions>);
-
-    pub type DecisionEngineStatus = Extended<super::DecisionEngineStatus, StatusAdditions>;
 }

@@ -1,12 +1,11 @@
 //! The `ConsensusGroup` custom resource.
 
-pub mod additions;
 pub mod status;
 
 use std::time;
 
-use kube::KubeSchema;
 use kube::core::Duration;
+use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +13,28 @@ use status::ConsensusGroupStatus;
 
 /// Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members. See
 /// docs/how-to/raft.md.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[kube(
+    group = "decree.dev",
+    version = "v1alpha1",
+    kind = "ConsensusGroup",
+    plural = "consensusgroups",
+    shortname = "dcg",
+    category = "decree",
+    namespaced,
+    status = "ConsensusGroupStatus",
+    derive = "PartialEq",
+    doc = "A ConsensusGroup is the Raft group that an engine's sidecars form to order its commands.",
+    validation = Rule::new("self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
+        .message("metadata.name must be a DNS label of at most 40 characters. Choose a shorter name without dots."),
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Quorum", type_ = "string", json_path = ".status.conditions[?(@.type==\"Quorum\")].status"),
+    printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
+    printcolumn(name = "Voters", type_ = "string", json_path = ".status.voters", description = "Healthy voters out of the desired number"),
+    printcolumn(name = "Term", type_ = "integer", json_path = ".status.term"),
+    printcolumn(name = "Committed", type_ = "integer", json_path = ".status.committed", description = "Last committed position"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
+)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("duration(self.heartbeatInterval) + duration(self.heartbeatInterval) + duration(self.heartbeatInterval) <= duration(self.electionTimeout)")
@@ -139,45 +159,4 @@ impl Default for ConsensusGroupSpec {
             publish: None,
         }
     }
-}
-
-crate::additions::resource::define! {
-    /// A ConsensusGroup is the Raft group that an engine's sidecars form to order its commands.
-    ConsensusGroup { spec: ConsensusGroupSpec, status: ConsensusGroupStatus }
-}
-
-/// The resource as the API server stores it, with its additions.
-mod stored {
-    use kube::CustomResource;
-    use schemars::JsonSchema;
-    use serde::{Deserialize, Serialize};
-
-    use super::additions::{SpecAdditions, StatusAdditions};
-    use crate::additions::Extended;
-
-    #[derive(CustomResource, JsonSchema, Clone, Debug, Serialize, Deserialize)]
-    #[kube(
-        group = "decree.dev",
-        version = "v1alpha1",
-        kind = "ConsensusGroup",
-        plural = "consensusgroups",
-        shortname = "dcg",
-        category = "decree",
-        namespaced,
-        status = "ConsensusGroupStatus",
-        doc = "A ConsensusGroup is the Raft group that an engine's sidecars form to order its commands.",
-        validation = Rule::new("self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$') && size(self.metadata.name) <= 40")
-            .message("metadata.name must be a DNS label of at most 40 characters. Choose a shorter name without dots."),
-        printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
-        printcolumn(name = "Quorum", type_ = "string", json_path = ".status.conditions[?(@.type==\"Quorum\")].status"),
-        printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader"),
-        printcolumn(name = "Voters", type_ = "string", json_path = ".status.voters", description = "Healthy voters out of the desired number"),
-        printcolumn(name = "Term", type_ = "integer", json_path = ".status.term"),
-        printcolumn(name = "Committed", type_ = "integer", json_path = ".status.committed", description = "Last committed position"),
-        printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
-    )]
-    #[serde(transparent)]
-    pub struct ConsensusGroupSpec(pub Extended<super::ConsensusGroupSpec, SpecAdditions>);
-
-    pub type ConsensusGroupStatus = Extended<super::ConsensusGroupStatus, StatusAdditions>;
 }

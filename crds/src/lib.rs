@@ -4,9 +4,6 @@
 //! `kubectl explain`, so they are written for cluster users and contain no Rust links. [`labels`] defines the
 //! labels, annotations and derived object names.
 //!
-//! Most structs here are exhaustive, so they cannot gain fields. The newer fields are in [`engine::additions`] and
-//! [`group::additions`], and you get them from the resource, as with [`DecisionEngine::spec_additions`].
-//!
 //! ```
 //! let engine: decree_crds::DecisionEngine = serde_yaml::from_str(
 //!     "
@@ -32,7 +29,6 @@ extern crate self as kube;
 #[cfg(decree_quickstart)]
 extern crate self as schemars;
 
-mod additions;
 pub mod engine;
 pub mod group;
 pub mod labels;

@@ -14,7 +14,7 @@ use super::enrich::Enrichment;
 use super::kafka::SecretName;
 use super::receive::{Receive, StartAt};
 use super::rollout::{InitialState, Rollout, Strategy};
-use super::snapshots::SnapshotSource;
+use super::snapshots::{SnapshotSource, VolumeSource};
 
 /// A class of agents that run the same application.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -86,16 +86,28 @@ impl Agent {
             || self.apply.as_ref().is_some_and(|apply| apply.isolate)
     }
 
-    /// Whether `app.stateCheck` compares the files of `snapshot.volume`. This struct does not have `app.volumeCheck`.
+    /// Whether `app.stateCheck` compares the files of `snapshot.volume`.
     #[must_use]
     pub fn compares_files(&self) -> bool {
         self.app.state_check.as_ref().is_some_and(|check| check.path == decree_wire::file_state::VOLUME)
     }
 
+    /// `snapshot.volume`.
+    #[must_use]
+    pub fn volume(&self) -> Option<&VolumeSource> {
+        self.snapshot.as_ref()?.volume.as_ref()
+    }
+
+    /// Whether `snapshot.volume.pinSqlite` is set.
+    #[must_use]
+    pub fn pins_sqlite(&self) -> bool {
+        self.volume().is_some_and(|volume| volume.pin_sqlite == Some(true))
+    }
+
     /// Whether `snapshot.volume` is set.
     #[must_use]
     pub fn has_volume(&self) -> bool {
-        self.snapshot.as_ref().is_some_and(|source| source.volume.is_some())
+        self.volume().is_some()
     }
 
     /// Whether `startAt` is `Now`.
@@ -130,6 +142,8 @@ pub enum LocalRoutes {
 /// The application in an agent's pod.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("!has(self.volumeCheck) || !has(self.stateCheck) || self.stateCheck.path == 'volume'")
+    .message("volumeCheck cannot be combined with the stateCheck of a route, because a class has one state check. Remove one of them."))]
 pub struct App {
     /// Name of the application container. Required if the pod has more than one container.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -217,6 +231,11 @@ pub struct App {
     )]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub scratch: Vec<String>,
+    /// A state check that compares the files of `snapshot.volume` across agents: SQLite databases by schema and rows,
+    /// and other files by content. `{}` turns it on. Use it instead of `stateCheck`. Default: no check. See
+    /// docs/how-to/find-divergence.md#compare-files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_check: Option<VolumeCheck>,
 }
 
 impl Default for App {
@@ -237,6 +256,7 @@ impl Default for App {
             deterministic: None,
             deliver_headers: None,
             scratch: Vec::new(),
+            volume_check: None,
         }
     }
 }
@@ -278,6 +298,23 @@ pub struct StateCheck {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
         .message("stateCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s"))]
     pub every: Duration,
+}
+
+/// A periodic comparison of the agents' files.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeCheck {
+    /// Interval between checks while the agent is idle. The files are also checked at each snapshot. Range: 1s to 24h.
+    /// Default: 10s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
+        .message("volumeCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s"))]
+    pub every: Option<Duration>,
+    /// Also checks at that interval while commands arrive, unless the class has keys. Commands wait while the files
+    /// are read, so long checks are spaced further apart. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub under_load: Option<bool>,
 }
 
 fn default_state_check_interval() -> Duration {
@@ -358,6 +395,10 @@ pub struct Replicate {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1024))]
     pub concurrency: Option<i32>,
+    /// Makes a client's reads wait for its own last write, with a token in a cookie and a header. Default: false. See
+    /// docs/reference/http-api.md#reading-your-own-writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_your_writes: Option<bool>,
 }
 
 // `Quantity` wraps a string, but does not implement `Eq`.

@@ -19,6 +19,8 @@ mod topic_config;
     validation = Rule::new("!(has(self.topic) && has(self.topic.adopt) && self.topic.adopt && has(self.deletionPolicy) && self.deletionPolicy == 'Delete')")
         .message("kafka.deletionPolicy Delete cannot be combined with topic.adopt, because Decree never deletes a topic that it did not create. Use Retain.")
 )]
+#[x_kube(validation = Rule::new("!has(self.awsIam) || (has(self.tls) && !has(self.sasl))")
+    .message("kafka.awsIam requires kafka.tls, and cannot be combined with kafka.sasl. Set tls: {} and remove sasl."))]
 pub struct Kafka {
     /// Bootstrap brokers as `host:port`, 1 to 16 entries. Both the agents and the operator must be able to
     /// reach them.
@@ -59,6 +61,10 @@ pub struct Kafka {
     /// docs/reference/lifecycle.md#deletion.
     #[serde(default)]
     pub deletion_policy: DeletionPolicy,
+    /// Authenticates the agents to Amazon MSK with IAM, instead of `sasl`. Requires `tls`. See
+    /// docs/how-to/kafka.md#amazon-msk-with-iam.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aws_iam: Option<AwsIam>,
 }
 
 /// What happens to the topics when the engine is deleted.
@@ -182,8 +188,24 @@ pub enum Mechanism {
     OAuthBearer,
 }
 
+/// An AWS identity for Amazon MSK.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AwsIam {
+    /// The cluster's region, for example `eu-west-1`.
+    #[schemars(length(min = 1, max = 64), pattern(r"^[a-z0-9][-a-z0-9]*$"))]
+    pub region: String,
+    /// Secret with the keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. Default: the workload identity of the pod
+    /// that connects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<SecretName>,
+}
+
 /// The operator's own Kafka credentials.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("!has(self.awsIam) || (has(self.tls) && !has(self.sasl))")
+    .message("kafka.admin.awsIam requires kafka.admin.tls, and cannot be combined with kafka.admin.sasl. Set tls: {} and remove sasl."))]
 pub struct Admin {
     /// TLS settings for the operator. Same format as `kafka.tls`, and not inherited from it. Default: no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -192,6 +214,9 @@ pub struct Admin {
     /// SASL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sasl: Option<Sasl>,
+    /// Authenticates the operator to Amazon MSK with IAM. Same format as `kafka.awsIam`, and not inherited from it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aws_iam: Option<AwsIam>,
 }
 
 /// Reference to a Secret in the engine's namespace.

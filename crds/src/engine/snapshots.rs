@@ -7,13 +7,15 @@ use kube::KubeSchema;
 use kube::core::Duration;
 use serde::{Deserialize, Serialize};
 
-use super::bucket::Bucket;
+use super::bucket::{Azure, Bucket, Gcs};
 use super::kafka::SecretName;
 use super::tls::ClientTls;
 
 /// Snapshots of each class's state. New and rebuilt agents start from the newest one.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1")
+    .message("snapshots may have only one of s3, azure and gcs. To move the snapshots, replace one with the other."))]
 pub struct Snapshots {
     /// A snapshot is taken after this many commands. Void entries count too, as do read barriers on Kafka.
     /// With the default value, snapshots that cause long pauses are spaced further apart. Minimum: 1. Default: 10000.
@@ -52,6 +54,14 @@ pub struct Snapshots {
     /// members of a group keep snapshots on their own volumes. These fields override the variables in `sidecar.env`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
+    /// The container in Azure Blob Storage that stores the snapshots, instead of `s3`. See
+    /// docs/how-to/buckets.md#azure-blob-storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub azure: Option<AzureSnapshots>,
+    /// The bucket in Google Cloud Storage that stores the snapshots, instead of `s3`. See
+    /// docs/how-to/buckets.md#google-cloud-storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gcs: Option<GcsSnapshots>,
 }
 
 impl Default for Snapshots {
@@ -59,7 +69,28 @@ impl Default for Snapshots {
         let every_commands = default_every_commands();
         let every = default_every();
         let keep = default_keep();
-        Self { every_commands, every, max_replay: None, keep, retain: None, trim_log: false, s3: None }
+        Self {
+            every_commands,
+            every,
+            max_replay: None,
+            keep,
+            retain: None,
+            trim_log: false,
+            s3: None,
+            azure: None,
+            gcs: None,
+        }
+    }
+}
+
+impl Snapshots {
+    /// The buckets that are named. A valid spec has at most one.
+    #[must_use]
+    pub fn buckets(&self) -> Vec<Bucket> {
+        let azure =
+            self.azure.clone().map(|azure| Bucket::azure(azure.container, azure.prefix.unwrap_or_default()));
+        let gcs = self.gcs.clone().map(|gcs| Bucket::gcs(gcs.bucket, gcs.prefix.unwrap_or_default()));
+        [self.s3.clone().map(Bucket::from), azure, gcs].into_iter().flatten().collect()
     }
 }
 
@@ -111,6 +142,32 @@ impl From<S3> for Bucket {
     }
 }
 
+/// Snapshots in Azure Blob Storage.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AzureSnapshots {
+    /// The container, and how to reach it.
+    #[serde(flatten)]
+    pub container: Azure,
+    /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub prefix: Option<String>,
+}
+
+/// Snapshots in Google Cloud Storage.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GcsSnapshots {
+    /// The bucket, and how to reach it.
+    #[serde(flatten)]
+    pub bucket: Gcs,
+    /// Objects are stored under `PREFIX/NAMESPACE/ENGINE/`. Default: no prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub prefix: Option<String>,
+}
+
 /// How a class's state is captured and restored.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[x_kube(validation = Rule::new("has(self.http) != has(self.volume)")
@@ -138,10 +195,22 @@ pub struct HttpSource {
 }
 
 /// The pod volume that holds the application's state.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct VolumeSource {
     /// Name of an emptyDir, PersistentVolumeClaim or ephemeral volume that the application mounts writable.
     /// The pod or the application's container must set `runAsUser`.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
+    /// Up to 32 files or directories that are not state, as paths from the volume's root, such as `/cache` or `/*.log`.
+    /// One `*` in a segment matches any text. Snapshots and `app.volumeCheck` leave them out, so a new pod starts
+    /// without them. Changes are recorded in the log and apply from that position.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(min = 2, max = 256), pattern(r"^/")))]
+    pub exclude: Vec<String>,
+    /// Copies large SQLite databases in WAL mode after commands have resumed, under a reader's locks. It declares that
+    /// no command runs a checkpoint or leaves WAL mode. Default: false. See
+    /// docs/how-to/snapshots.md#pin-a-sqlite-database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pin_sqlite: Option<bool>,
 }

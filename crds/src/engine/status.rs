@@ -75,6 +75,41 @@ pub struct DecisionEngineStatus {
     /// seconds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subscriptions: Vec<SubscriptionStatus>,
+    /// The generator of each class that has a hook in the log's latest settings. See
+    /// docs/how-to/upgrade.md#generators.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub generators: Vec<GeneratorStatus>,
+    /// Whether the log was started before the sidecars of `sidecar.image` reported their protocol level. Once they
+    /// do, each class that names no generator gets the newest one that they support.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub generators_pending: bool,
+    /// Lowest position of a poison command at which an agent has halted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub halted_at: Option<i64>,
+    /// Present while the operator refuses the position in the annotation `decree.dev/skip`. The condition
+    /// `SkipRefused` has the explanation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_skip: Option<RefusedSkipStatus>,
+}
+
+/// The generator of a class.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GeneratorStatus {
+    /// Name of the class.
+    pub class: String,
+    /// The generator that new commands get.
+    pub generator: i32,
+}
+
+/// A skip that the operator refuses.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RefusedSkipStatus {
+    /// Position of the command.
+    pub position: i64,
+    /// Whether the cause is that no agent has reported being blocked there. The skip proceeds once one does.
+    pub not_blocked: bool,
 }
 
 /// The newest snapshot of a class.

@@ -12,6 +12,11 @@ use super::tls::ClientTls;
 
 /// A service that the application calls at `http://127.0.0.1:7070/v1/upstreams/{name}`.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("!has(self.matchUrl) || (has(self.record) && self.record)")
+    .message("upstreams[].matchUrl requires record: true"))]
+#[x_kube(validation = Rule::new("!has(self.stream) || !self.stream || (has(self.record) && self.record)")
+    .message("upstreams[].stream requires record: true"))]
 pub struct Upstream {
     /// A DNS label that names the upstream in paths and metrics.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
@@ -44,11 +49,25 @@ pub struct Upstream {
     pub record: bool,
     /// Connects to an `https://` URL through the sidecar's `HTTPS_PROXY`, unless `NO_PROXY` exempts the host. Set those
     /// in `sidecar.env`. Default: false.
-    #[serde(rename = "useProxy", default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub use_proxy: bool,
     /// Signs each call with AWS Signature Version 4, in place of the application's own signature.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigv4: Option<SigV4>,
+    /// A URL prefix, such as `https://api.openai.com/v1`, with the scheme, host and port of `url`. The hook sends a
+    /// command's calls under it to this upstream, so the application keeps its URLs. The rest of the path is appended to
+    /// `url`. Needs `record`, and `app.deterministic` with generator 7. The prefix is recorded in the log, so it must not
+    /// hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#keep-the-applications-urls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
+        .message("upstreams[].matchUrl must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query"))]
+    pub match_url: Option<String>,
+    /// Records server-sent events and JSON lines as they arrive, so that the application can pass them on before the
+    /// response ends. Needs `record`. Changes are recorded in the log and apply from that position. Default: false. See
+    /// docs/how-to/streams.md.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stream: bool,
 }
 
 /// How calls are signed for an AWS service.
@@ -79,6 +98,8 @@ impl Default for Upstream {
             record: false,
             use_proxy: false,
             sigv4: None,
+            match_url: None,
+            stream: false,
         }
     }
 }

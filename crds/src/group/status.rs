@@ -43,6 +43,34 @@ pub struct ConsensusGroupStatus {
     #[serde(default)]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["id".into()]))]
     pub members: Vec<MemberStatus>,
+    /// Present while the group can recover if you accept a loss.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_offer: Option<RecoveryOfferStatus>,
+    /// When the loss in `genesis.lost` starts, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss_start: Option<LossStartStatus>,
+}
+
+/// A recovery that needs approval.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecoveryOfferStatus {
+    /// Incarnation (epoch ID) to name in the annotation `decree.dev/recover`.
+    pub incarnation: String,
+    /// Type of the condition that describes the loss.
+    pub condition: String,
+}
+
+/// The start of an accepted loss.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LossStartStatus {
+    /// Incarnation (epoch ID) that began with this loss.
+    pub incarnation: String,
+    /// Writes that were acknowledged after this time were lost. In RFC 3339 format.
+    pub time: String,
+    /// Whether the time is an estimate. Later writes may then have survived.
+    pub approximate: bool,
 }
 
 /// The engine that a group is bound to.

@@ -82,23 +82,32 @@ pub(crate) fn cached<K: Object>(
     is_current(version(object.as_ref())).then(|| object.as_ref().clone())
 }
 
-/// Writes an object's status, including its additions, with server-side apply. Returns the object, or `None` if it is
-/// gone.
+/// What the API server says about a field that the CRD lacks.
+const UNDECLARED: &str = "field not declared in schema";
+
+/// Writes an object's status with server-side apply. Returns the object, or `None` if it is gone.
 pub(crate) async fn apply_status<K>(object: &K, context: &Context) -> Result<Option<K>, Error>
 where
-    K: Object + Serialize + HasStatus<Status: Serialize>,
+    K: Object + HasStatus<Status: Serialize>,
 {
     let namespace = object.namespace().unwrap_or_default();
     let name = object.name_any();
-    match patch_status(&namespace, &name, json!(object)["status"].take(), context).await {
-        // The CRD may predate the additions. The conditions must be reported all the same.
-        Err(Error::Api(kube::Error::Api(refusal)))
-            if refusal.message.contains("field not declared in schema") =>
-        {
+    let mut status = json!(object.status());
+    match patch_status(&namespace, &name, status.clone(), context).await {
+        // The operator may be upgraded before the CRDs. The conditions must be reported all the same.
+        Err(Error::Api(kube::Error::Api(refusal))) if refusal.message.contains(UNDECLARED) => {
             tracing::warn!(%namespace, %name, error = %refusal.message, "the CRDs are outdated; upgrade them");
-            patch_status(&namespace, &name, json!(object.status()), context).await
+            remove_undeclared(&mut status, &refusal.message);
+            patch_status(&namespace, &name, status, context).await
         }
         result => result,
+    }
+}
+
+/// Removes the fields of `status` that the API server's `refusal` names.
+fn remove_undeclared(status: &mut Value, refusal: &str) {
+    if let Some(fields) = status.as_object_mut() {
+        fields.retain(|field, _| !refusal.contains(&format!(".status.{field}: {UNDECLARED}")));
     }
 }
 
@@ -150,4 +159,18 @@ pub(crate) async fn delete<K: Object>(
     let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
     let deleted = unless_gone(api.delete(name, &parameters)).await;
     deleted.map(drop).map_err(|error| format!("Failed to delete {} {name}: {error}", K::kind(&())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_fields_that_an_outdated_crd_lacks_are_left_out() {
+        let mut status = json!({"conditions": [], "head": 9, "headroom": 1, "haltedAt": 7});
+        let refusal = "failed to create typed patch object: errors:\n  .status.headroom: field not declared in schema\n  \
+                       .status.haltedAt: field not declared in schema";
+        remove_undeclared(&mut status, refusal);
+        assert_eq!(status, json!({"conditions": [], "head": 9}));
+    }
 }

@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use decree_crds::DecisionEngine;
-use decree_crds::engine::additions::StatusAdditions;
 use decree_crds::engine::status::DecisionEngineStatus;
 use decree_wire::position::EngineName;
 use k8s_openapi::jiff::Timestamp;
@@ -132,13 +131,12 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     synced.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
     let mut remediation = remediate::RemediationResult::default();
     let mut quotas = QuotaReport::default();
-    let mut additions = fetched.object.status_additions();
     let (mut plan, applied, rollouts) = match validate::validate(&fetched.object) {
         Ok(engine) => {
             let pods = rollout::pods_of(&engine, &fetched, |class| class.settings.extensions.handover);
             let workloads = Box::pin(Workloads::read(&context.client, &name.namespace, &pods)).await;
             let rollouts = rollout::plan(&engine, &fetched, &workloads);
-            let plan = plan::plan_with_rollouts(&engine, &fetched, &rollouts, &mut additions);
+            let plan = plan::plan_with_rollouts(&engine, &fetched, &rollouts);
             let mut applied = apply::apply(&engine, &plan, &fetched, context).await;
             remediation = remediate::with_workloads(&engine, &fetched, &workloads, context).await;
             applied.problems.append(&mut remediation.problems);
@@ -155,19 +153,16 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     plan::read_only::keep_condition(&fetched, &mut plan.alerts);
     plan.alerts.append(&mut remediation.alerts);
     plan.alerts.extend(quotas.alert.take());
-    additions.halted_at = status::halts::lowest_position(&fetched, &remediation.poisoned);
-    additions.refused_skip = plan::skip::refusal_status(&fetched, &plan.alerts);
     let problems = [plan.problems.as_slice(), &applied.problems].concat();
     let waiting = applied.look_again.then_some("Provisioning the log.");
     let waiting = waiting.or(applied.waiting).or(plan.waiting);
-    let outcome = Outcome { plan, additions, rollouts, applied, remediation, quotas, problems, waiting };
+    let outcome = Outcome { plan, rollouts, applied, remediation, quotas, problems, waiting };
     write(name, &fetched, &outcome, context).await?;
     Ok(outcome.next(&fetched, name, context))
 }
 
 struct Outcome {
     plan: Plan,
-    additions: StatusAdditions,
     /// `None` if the spec is invalid.
     rollouts: Option<RolloutPlan>,
     applied: apply::Applied,
@@ -208,7 +203,7 @@ impl Outcome {
 fn invalid_spec_plan(fetched: &Fetched, problem: Problem) -> Plan {
     let status = fetched.object.status.as_ref();
     let (topic, log) = status.map(|status| (status.topic.clone(), status.log.clone())).unwrap_or_default();
-    Plan { problems: vec![problem], topic, log, ..Plan::default() }
+    Plan { problems: vec![problem], topic, log, ..Plan::after(status) }
 }
 
 /// Writes the status if it changed, and publishes Events.
@@ -240,17 +235,18 @@ async fn write(
         numbers: progress_due,
         now,
     });
+    status.generators.clone_from(&outcome.plan.generators);
+    status.generators_pending = outcome.plan.generators_pending;
+    status.halted_at = status::halts::lowest_position(fetched, &outcome.remediation.poisoned);
+    status.refused_skip = plan::skip::refusal_status(fetched, &outcome.plan.alerts);
     if let Some(rollouts) = &outcome.rollouts {
         status::rollouts::set_wanted(&mut status.rollouts, &rollouts.classes);
     }
     status::subscriptions::update(&mut status, &fetched.object, &fetched.view, progress_due, now);
     let transient = is_transient(fetched, outcome, previous, &status);
     let suppressed = context.engine_cache().suppresses_status(name, transient, Instant::now());
-    let is_changed = previous != Some(&status) || fetched.object.status_additions() != outcome.additions;
-    if is_changed && !suppressed {
-        let mut object = Box::new(fetched.object.clone());
-        object.set_status_additions(&outcome.additions);
-        let written = apply::status(name, &object, &status, context).await;
+    if previous != Some(&status) && !suppressed {
+        let written = apply::status(name, &fetched.object, &status, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
         if progress_due {
             context.engine_cache().record_progress_write(name, Instant::now());
@@ -282,13 +278,13 @@ fn is_transient(
             && previous.log == status.log
             && previous.skipped == status.skipped
             && previous.rollouts == status.rollouts
+            && previous.generators_pending == status.generators_pending
             && previous.broker_quota_pods == status.broker_quota_pods
     });
     let is_working = outcome.waiting.is_some();
     let has_no_heartbeats = plan::agents(&fetched.pods).next().is_some()
         && fetched.view.agents.values().all(|agent| agent.heartbeat.is_none());
     outcome.problems.is_empty()
-        && fetched.object.status_additions().generators_pending == outcome.additions.generators_pending
         && unchanged.is_some_and(|previous| {
             (is_working && (fetched.topics.is_none() || status::is_ready(previous)))
                 || (has_no_heartbeats && status::only_drops_conditions(previous, status))

@@ -22,8 +22,8 @@ pub mod validate;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use decree_crds::group::additions::RecoveryOfferStatus;
 use decree_crds::group::status::ConsensusGroupStatus;
+use decree_crds::group::status::RecoveryOfferStatus;
 use decree_crds::{ConsensusGroup, labels};
 use decree_wire::position::EngineName;
 use k8s_openapi::jiff::Timestamp;
@@ -164,10 +164,8 @@ impl Outcome {
             Some(problem) => problem.reason,
             None => self.applied.alerts.iter().find(|alert| alert.reason == "PublishedUnread")?.reason,
         };
-        let mut offer = RecoveryOfferStatus::default();
-        offer.incarnation.clone_from(&self.valid.as_ref()?.facts.genesis.as_ref()?.incarnation.0);
-        offer.condition = condition.into();
-        Some(offer)
+        let incarnation = self.valid.as_ref()?.facts.genesis.as_ref()?.incarnation.0.clone();
+        Some(RecoveryOfferStatus { incarnation, condition: condition.into() })
     }
 
     /// The pending work, if any.
@@ -256,17 +254,15 @@ async fn write(
     let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
     let problems = outcome.problems();
     let mut alerts = outcome.alerts();
-    let mut additions = fetched.object.status_additions();
-    additions.recovery_offer = outcome.recovery_offer();
+    let mut loss_start = previous.loss_start.clone();
     if let Some(valid) = &outcome.valid {
-        additions.loss_start =
-            loss::keep_start(&valid.facts, additions.loss_start.take(), loss_message(previous), &mut alerts);
+        loss_start = loss::keep_start(&valid.facts, loss_start, loss_message(previous), &mut alerts);
         let agents = context.heartbeats.peek(&engine_of(name, valid), Instant::now());
         // Without pods, no heartbeat could ever clear the previous warnings.
         let existing = if valid.facts.pods.is_empty() { &empty } else { previous };
         alerts.extend(agent_warnings::reported_warnings(&agents, &existing.conditions));
     }
-    let status = status::status(&status::Facts {
+    let mut status = status::status(&status::Facts {
         previous,
         generation: fetched.object.metadata.generation,
         engine: outcome.valid.as_ref().map(|valid| &valid.engine),
@@ -279,10 +275,11 @@ async fn write(
         numbers: progress_due,
         now: Timestamp::now(),
     });
+    status.recovery_offer = outcome.recovery_offer();
+    status.loss_start = loss_start;
     let mut pending = events::action_events(&fetched.object, &outcome.applied.told);
-    let is_changed = *previous != status || fetched.object.status_additions() != additions;
-    if is_changed && !is_transient(outcome, previous, &status) {
-        let written = apply::status_with_additions(name, &status, &additions, context).await;
+    if *previous != status && !is_transient(outcome, previous, &status) {
+        let written = apply::status(name, &status, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
         if progress_due {
             context.group_cache().record_progress_write(name, Instant::now());

@@ -1,9 +1,6 @@
 //! Converts `kafka.awsIam` to the equivalent SASL OAUTHBEARER settings. No I/O.
 
-use std::borrow::Cow;
-
-use decree_crds::engine::additions::AwsIam;
-use decree_crds::engine::kafka::{Mechanism, OAuth, PasswordKeys, Sasl, SecretName};
+use decree_crds::engine::kafka::{AwsIam, Mechanism, OAuth, PasswordKeys, Sasl, SecretName};
 use decree_crds::{DecisionEngine, DecisionEngineSpec};
 
 use crate::model::conditions::ValidationErrors;
@@ -11,23 +8,18 @@ use crate::model::credentials::exposes_operator;
 use crate::model::pod_identity::{FOREIGN_BROKERS, NO_SECRET};
 
 /// The engine's spec, with `sasl` wherever it has `awsIam`.
-pub(crate) fn spec(object: &DecisionEngine) -> Cow<'_, DecisionEngineSpec> {
-    let added = object.spec_additions().kafka;
-    let mut spec = Cow::Borrowed(&object.spec);
-    if let Some(iam) = added.aws_iam
-        && let Some(kafka) = &mut spec.to_mut().kafka
-    {
-        kafka.sasl = Some(sasl(iam));
-    }
-    if let Some(iam) = added.admin.aws_iam
-        && let Some(admin) = spec.to_mut().kafka.as_mut().and_then(|kafka| kafka.admin.as_mut())
-    {
-        admin.sasl = Some(sasl(iam));
+pub(crate) fn spec(object: &DecisionEngine) -> DecisionEngineSpec {
+    let mut spec = object.spec.clone();
+    if let Some(kafka) = &mut spec.kafka {
+        kafka.sasl = kafka.aws_iam.clone().map(sasl).or(kafka.sasl.take());
+        if let Some(admin) = &mut kafka.admin {
+            admin.sasl = admin.aws_iam.clone().map(sasl).or(admin.sasl.take());
+        }
     }
     spec
 }
 
-fn sasl(AwsIam { region, secret, .. }: AwsIam) -> Sasl {
+fn sasl(AwsIam { region, secret }: AwsIam) -> Sasl {
     let token_url = decree_kafka::OAuth::aws_iam_url(&region);
     Sasl {
         mechanism: Mechanism::OAuthBearer,
@@ -43,10 +35,9 @@ fn sasl(AwsIam { region, secret, .. }: AwsIam) -> Sasl {
 /// Records an error for each setting that cannot work.
 pub(super) fn check(object: &DecisionEngine, errors: &mut ValidationErrors) {
     let Some(kafka) = &object.spec.kafka else { return };
-    let added = object.spec_additions().kafka;
-    let agents = ("spec.kafka", &added.aws_iam, &kafka.sasl, &kafka.tls);
+    let agents = ("spec.kafka", &kafka.aws_iam, &kafka.sasl, &kafka.tls);
     let admin =
-        kafka.admin.as_ref().map(|admin| ("spec.kafka.admin", &added.admin.aws_iam, &admin.sasl, &admin.tls));
+        kafka.admin.as_ref().map(|admin| ("spec.kafka.admin", &admin.aws_iam, &admin.sasl, &admin.tls));
     for (field, iam, sasl, tls) in [agents].into_iter().chain(admin) {
         let mut urls = sasl.iter().flat_map(|sasl| &sasl.oauth).map(|oauth| &oauth.token_url);
         errors.require(

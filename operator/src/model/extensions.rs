@@ -44,15 +44,14 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions.webhooks =
         object.spec.subscriptions.iter().filter_map(|subscription| webhook(object, subscription)).collect();
     for agent in &object.spec.agents {
-        let Some(check) = spellings::file_check(object, agent).value() else { continue };
+        let Some(check) = spellings::file_check(agent).value() else { continue };
         extensions.file_checks.insert(agent.class.clone(), check.every_ms);
         if check.under_load != implies_under_load(check.every_ms) {
             extensions.file_checks_under_load.insert(agent.class.clone(), check.under_load);
         }
     }
     extensions.allow_direct = object.spec.agents.iter().filter_map(allowed_addresses).collect();
-    let additions = object.spec_additions();
-    let pinned = additions.agents.iter().filter(|agent| agent.snapshot.volume.pin_sqlite == Some(true));
+    let pinned = object.spec.agents.iter().filter(|agent| agent.pins_sqlite());
     extensions.pin_sqlite = pinned.map(|agent| agent.class.clone()).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
@@ -65,7 +64,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         import.created_ms = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_millisecond());
     }
     extensions.read_only = object.spec.read_only;
-    if let Some(spec) = &additions.overload {
+    if let Some(spec) = &object.spec.overload {
         let overload = extensions.overload.insert(Default::default());
         overload.queue = spec.queue.unwrap_or(overload.queue);
         overload.max_async_backlog = spec.max_async_backlog.and_then(|limit| u64::try_from(limit).ok());

@@ -125,39 +125,24 @@ enum Content<'a> {
     },
 }
 
-/// The names of the Secrets that the optional features reference. [`super::secrets::names`] also sees the additions.
-#[must_use]
-pub fn secret_names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
-    secret_names_with(spec, s3_of(spec).as_ref())
-}
-
-pub(super) fn secret_names_with(spec: &DecisionEngineSpec, bucket: Option<&Bucket>) -> BTreeSet<String> {
+/// The names of the Secrets that the optional features reference.
+pub(super) fn secret_names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
+    let bucket = spec.bucket();
     let import = import_of(spec);
-    sources(spec, bucket, import.as_ref()).into_iter().map(|source| source.secret.to_owned()).collect()
+    sources(spec, bucket.as_ref(), import.as_ref())
+        .into_iter()
+        .map(|source| source.secret.to_owned())
+        .collect()
 }
 
-/// Adds each file to `credentials`, or the reason why it cannot be built. [`super::secrets::resolve`] also sees the
-/// additions.
-pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets, credentials: &mut Credentials) {
-    resolve_with(spec, s3_of(spec).as_ref(), secrets, credentials);
-}
-
-pub(super) fn resolve_with(
-    spec: &DecisionEngineSpec,
-    bucket: Option<&Bucket>,
-    secrets: &Secrets,
-    credentials: &mut Credentials,
-) {
-    for source in sources(spec, bucket, import_of(spec).as_ref()) {
+/// Adds each file to `credentials`, or the reason why it cannot be built.
+pub(crate) fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets, credentials: &mut Credentials) {
+    for source in sources(spec, spec.bucket().as_ref(), import_of(spec).as_ref()) {
         match read(&source, secrets) {
             Ok(bytes) => _ = credentials.files.insert(source.file, bytes),
             Err(problem) => credentials.problems.push(problem),
         }
     }
-}
-
-fn s3_of(spec: &DecisionEngineSpec) -> Option<Bucket> {
-    spec.snapshots.as_ref()?.s3.clone().map(Bucket::from)
 }
 
 fn import_of(spec: &DecisionEngineSpec) -> Option<Bucket> {

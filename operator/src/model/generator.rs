@@ -23,7 +23,7 @@ pub fn in_status(engine: &DecisionEngine, class: &str) -> Option<u32> {
     let of_group = status.log.as_ref().and_then(|log| log.settings.as_ref());
     let level =
         of_group.or(of_topic)?.level.and_then(|level| u32::try_from(level).ok()).unwrap_or(BASE_LEVEL);
-    if let Some(found) = engine.status_additions().generators.iter().find(|found| found.class == class) {
+    if let Some(found) = status.generators.iter().find(|found| found.class == class) {
         return Some(found.generator.unsigned_abs());
     }
     let condition = status.conditions.iter().find(|condition| condition.type_ == CONDITION);

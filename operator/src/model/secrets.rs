@@ -1,6 +1,4 @@
 //! The Secrets that an engine references for Kafka, delivery headers and the optional features. No I/O.
-//!
-//! Unlike the functions that take a spec, these also see the spec's additions.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +11,7 @@ use crate::model::{aws_iam, feature_files};
 #[must_use]
 pub fn names(object: &DecisionEngine) -> BTreeSet<String> {
     let mut names = credentials::names(&aws_iam::spec(object));
-    names.extend(feature_files::secret_names_with(&object.spec, object.bucket().as_ref()));
+    names.extend(feature_files::secret_names(&object.spec));
     names
 }
 
@@ -21,7 +19,7 @@ pub fn names(object: &DecisionEngine) -> BTreeSet<String> {
 #[must_use]
 pub fn resolve(object: &DecisionEngine, secrets: &Secrets) -> Credentials {
     let mut credentials = credentials::resolve(&aws_iam::spec(object), secrets);
-    feature_files::resolve_with(&object.spec, object.bucket().as_ref(), secrets, &mut credentials);
+    feature_files::resolve(&object.spec, secrets, &mut credentials);
     credentials
 }
 

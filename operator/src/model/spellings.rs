@@ -33,8 +33,8 @@ impl<T: PartialEq> Setting<T> {
 }
 
 /// `app.volumeCheck`, or `app.stateCheck` with the path `volume`.
-pub(super) fn file_check(engine: &DecisionEngine, agent: &Agent) -> Setting<FileCheck> {
-    let field = engine.spec_additions().agent(&agent.class).app.volume_check.map(|check| FileCheck {
+pub(super) fn file_check(agent: &Agent) -> Setting<FileCheck> {
+    let field = agent.app.volume_check.as_ref().map(|check| FileCheck {
         every_ms: check.every.map_or(DEFAULT_CHECK_INTERVAL_MS, milliseconds),
         under_load: check.under_load.unwrap_or(false),
     });
@@ -50,15 +50,15 @@ pub(super) fn file_check(engine: &DecisionEngine, agent: &Agent) -> Setting<File
 
 /// Whether a class of `engine` compares the files of its volume, in either spelling.
 #[must_use]
-pub fn compares_files(engine: &DecisionEngine, agent: &Agent) -> bool {
-    file_check(engine, agent).value().is_some()
+pub fn compares_files(_: &DecisionEngine, agent: &Agent) -> bool {
+    file_check(agent).value().is_some()
 }
 
 /// `replicate.readYourWrites`, or the engine's annotation.
 pub(super) fn read_your_writes(engine: &DecisionEngine, agent: &Agent) -> Setting<bool> {
     let annotation = engine.metadata.annotations.as_ref().and_then(|all| all.get(labels::READ_YOUR_WRITES));
     Setting {
-        field: engine.spec_additions().agent(&agent.class).replicate.read_your_writes,
+        field: agent.replicate.as_ref().and_then(|replicate| replicate.read_your_writes),
         older: annotation.map(|value| value == "true"),
     }
 }
@@ -73,7 +73,7 @@ pub(super) fn check(engine: &DecisionEngine, errors: &mut ValidationErrors) {
                 labels::READ_YOUR_WRITES
             ),
         );
-        let setting = file_check(engine, agent);
+        let setting = file_check(agent);
         let Some(check) = setting.field else { continue };
         errors.require(
             agent.app.state_check.is_none() || setting.older == Some(check),

@@ -73,8 +73,9 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         spec.agents.iter().filter_map(|agent| class::class(agent, generation, &mut errors)).collect();
     calls::add(object, &mut classes, &mut errors);
     for class in &mut classes {
-        class.settings.extensions.snapshot_exclude =
-            snapshots::excluded_paths(object, &class.name, &mut errors);
+        if let Some(agent) = spec.agents.iter().find(|agent| agent.class == class.name) {
+            class.settings.extensions.snapshot_exclude = snapshots::excluded_paths(agent, &mut errors);
+        }
     }
     class::check_enrichments(spec, &mut errors);
     errors.require(

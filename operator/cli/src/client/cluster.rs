@@ -184,7 +184,7 @@ pub(crate) fn incarnation(group: &ConsensusGroup) -> Option<&str> {
 
 /// The message in which the operator asks for approval. There is none while it can recover without loss.
 pub(crate) fn recovery_offer(group: &ConsensusGroup) -> Option<&str> {
-    if let Some(offer) = group.status_additions().recovery_offer {
+    if let Some(offer) = &group.status.as_ref()?.recovery_offer {
         // A new genesis is written before the rest of the status.
         if incarnation(group)? != offer.incarnation {
             return None;

@@ -353,14 +353,13 @@ fn replace_urls(
     spec: &LocalSpec,
     programs: &[LocalUpstream],
 ) -> BTreeMap<String, String> {
-    let additions = engine.spec_additions();
     let mut stand_ins = BTreeMap::new();
     for upstream in &mut engine.spec.upstreams {
         let mut url = spec.stand_ins.get(&upstream.name).unwrap_or(&upstream.url).clone();
         if let Some(program) = programs.iter().find(|program| program.name == upstream.name) {
             url = program.replace_origin(&url);
         }
-        upstream.url = match additions.upstream(&upstream.name).match_url {
+        upstream.url = match upstream.match_url.clone() {
             Some(prefix) if !is_same_origin(&prefix, &url) => {
                 stand_ins.insert(upstream.name.clone(), url);
                 prefix

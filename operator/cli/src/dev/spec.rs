@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use decree_crds::engine::additions::KafkaAdditions;
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine, labels};
@@ -111,13 +110,14 @@ impl LocalSpec {
                 None => serde_json::from_value(json!({}))?,
             };
 
-        for name in engine.spec.upstreams.iter().map(|upstream| &upstream.name) {
+        for upstream in &engine.spec.upstreams {
+            let name = &upstream.name;
             let has_url = options.fields.upstream.iter().any(|flag| flag.name == *name)
                 || options.run_upstream.iter().any(|flag| flag.name == *name)
                 || routed.contains_key(name);
             if options.filename.is_empty() && !has_url {
                 notices.push(format!("new calls to upstream {name} fail without --upstream {name}=URL"));
-                if engine.spec_additions().upstream(name).match_url.is_some() {
+                if upstream.match_url.is_some() {
                     stand_ins.insert(name.clone(), UNREACHABLE_URL.into());
                 }
             }
@@ -141,21 +141,18 @@ impl LocalSpec {
     /// space slow checks further apart. `by_default` includes every class that has a snapshot volume and no other state
     /// check.
     pub(super) fn compare_files(&mut self, by_default: bool) {
-        let mut additions = self.engine.spec_additions();
         for (agent, class) in self.engine.spec.agents.iter_mut().zip(&self.classes) {
             if class.keeps_volume_check {
                 continue;
             }
-            let added = &mut additions.agent_mut(&agent.class).app;
             let is_default = by_default && agent.has_volume() && agent.app.state_check.is_none();
-            if is_default || agent.compares_files() || added.volume_check.is_some() {
+            if is_default || agent.compares_files() || agent.app.volume_check.is_some() {
                 agent.app.state_check = None;
-                let check = added.volume_check.get_or_insert_default();
+                let check = agent.app.volume_check.get_or_insert_default();
                 check.every = Some(overrides::STATE_CHECK_INTERVAL.into());
                 check.under_load = Some(true);
             }
         }
-        self.engine.set_spec_additions(&additions);
     }
 
     /// Gives clients their own writes, unless the manifest decides that.
@@ -169,21 +166,16 @@ impl LocalSpec {
         {
             return;
         }
-        let mut additions = self.engine.spec_additions();
-        for agent in self.engine.spec.agents.iter().filter(|agent| agent.replicate.is_some()) {
-            additions.agent_mut(&agent.class).replicate.read_your_writes.get_or_insert(true);
+        for replicate in self.engine.spec.agents.iter_mut().flat_map(|agent| &mut agent.replicate) {
+            replicate.read_your_writes.get_or_insert(true);
         }
-        self.engine.set_spec_additions(&additions);
     }
 
     /// Takes the names that an existing log has recorded. The only class of a run takes the name `class`.
     pub(super) fn rename(&mut self, namespace: &str, engine: &str, class: &str) {
         self.engine.metadata.namespace = Some(namespace.into());
         self.engine.metadata.name = Some(engine.into());
-        let mut additions = self.engine.spec_additions();
         if let ([local], [agent]) = (self.classes.as_mut_slice(), self.engine.spec.agents.as_mut_slice()) {
-            additions.agents.retain(|added| added.class == agent.class);
-            additions.agent_mut(&agent.class).class = class.into();
             local.name = class.into();
             agent.class = class.into();
             for subscription in &mut self.engine.spec.subscriptions {
@@ -193,7 +185,6 @@ impl LocalSpec {
                 }
             }
         }
-        self.engine.set_spec_additions(&additions);
     }
 
     /// The files that the sidecar configuration references, made from Secrets.
@@ -255,9 +246,6 @@ fn ensure_reads_can_be_compared(agents: &[Agent], classes: &[LocalClass]) -> Res
 
 /// Removes what needs a broker or a class that does not run, and what could touch a cluster's data.
 fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
-    let mut additions = engine.spec_additions();
-    additions.kafka = KafkaAdditions::default();
-    engine.set_spec_additions(&additions);
     let spec = &mut engine.spec;
     if spec.kafka.take().is_some() {
         notices.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
@@ -310,16 +298,14 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
 /// Gives the classes that name no generator one that can route and stream. Otherwise those of an older state directory
 /// would keep theirs, and no flag changes a generator.
 fn enable_routes_and_streams(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
-    let mut additions = engine.spec_additions();
     if !engine.spec.agents.iter().any(may_route) {
-        for upstream in &mut additions.upstreams {
+        for upstream in &mut engine.spec.upstreams {
             if let Some(prefix) = upstream.match_url.take() {
                 notices.push(format!("calls to {prefix} are direct: no class that runs has a hook for them"));
             }
         }
-        engine.set_spec_additions(&additions);
     }
-    if additions.upstreams.iter().any(|upstream| upstream.stream || upstream.match_url.is_some()) {
+    if engine.spec.upstreams.iter().any(|upstream| upstream.stream || upstream.match_url.is_some()) {
         for hook in engine.spec.agents.iter_mut().flat_map(|class| &mut class.app.deterministic) {
             hook.generator.get_or_insert(DEFAULT_GENERATOR.cast_signed());
         }

@@ -30,21 +30,19 @@ pub(crate) fn spec(engine: &DecisionEngine) -> Value {
         }
     }
     let mut portable = json!({"agents": agents});
-    // `engine.spec` has only the released fields.
-    let additions = engine.spec_additions();
-    for (index, agent) in agents.iter().enumerate() {
-        if let Some(added) = additions.agents.iter().find(|added| added.class == agent.class) {
-            merge(&mut portable["agents"][index], json!(added));
-        }
-    }
     if let Some(version) = spec.version {
         portable["version"] = json!(version);
     }
     if !spec.upstreams.is_empty() {
         let reduce = |upstream: &Upstream| {
-            let mut reduced = json!({"url": UNREACHABLE_URL, "record": upstream.record});
-            merge(&mut reduced, json!(additions.upstream(&upstream.name)));
-            reduced["name"] = json!(upstream.name);
+            let mut reduced =
+                json!({"name": upstream.name, "url": UNREACHABLE_URL, "record": upstream.record});
+            if let Some(prefix) = &upstream.match_url {
+                reduced["matchUrl"] = json!(prefix);
+            }
+            if upstream.stream {
+                reduced["stream"] = json!(true);
+            }
             reduced
         };
         portable["upstreams"] = spec.upstreams.iter().map(reduce).collect();
@@ -65,17 +63,6 @@ pub(crate) fn spec(engine: &DecisionEngine) -> Value {
         portable["snapshots"] = json!({});
     }
     portable
-}
-
-fn merge(released: &mut Value, added: Value) {
-    match added {
-        Value::Object(fields) if released.is_object() => {
-            for (name, value) in fields {
-                merge(&mut released[name], value);
-            }
-        }
-        added => *released = added,
-    }
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@ use decree_wire::file_state::exclusion_error;
 
 /// One warning for each path that has `{a,b}`, `?` or `[0-9]`. Such a path is valid, because a file can have that name.
 pub(super) fn warnings(engine: &DecisionEngine) -> Vec<String> {
-    let additions = engine.spec_additions();
     let mut warnings = Vec::new();
-    for agent in engine.spec.agents.iter().filter(|agent| agent.has_volume()) {
-        let excluded = additions.agent(&agent.class).snapshot.volume.exclude;
-        let fields =
-            [("snapshot.volume.exclude", &excluded), ("app.stateCheckIgnore", &agent.app.state_check_ignore)];
+    for agent in &engine.spec.agents {
+        let Some(volume) = agent.volume() else { continue };
+        let fields = [
+            ("snapshot.volume.exclude", &volume.exclude),
+            ("app.stateCheckIgnore", &agent.app.state_check_ignore),
+        ];
         for (field, paths) in fields {
             let found = paths.iter().filter_map(|path| warning(path));
             warnings.extend(found.map(|text| format!("spec.agents[{}].{field}: {text}", agent.class)));

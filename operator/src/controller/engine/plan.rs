@@ -20,8 +20,6 @@ mod snapshots;
 pub(crate) mod trim;
 pub mod version;
 
-use decree_crds::engine::additions::StatusAdditions;
-
 pub use self::action::{Action, Plan};
 use self::rollout::RolloutPlan;
 use super::log_backend::{self, LogPlan};
@@ -37,22 +35,17 @@ use crate::remediation::detector::heartbeats::HeartbeatSettings;
 #[must_use]
 pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let rollouts = rollout::plan(engine, fetched, &Workloads::default());
-    plan_with_rollouts(engine, fetched, &rollouts, &mut fetched.object.status_additions())
+    plan_with_rollouts(engine, fetched, &rollouts)
 }
 
-/// Plans one round for an engine, and updates the `additions` to its status.
-pub(super) fn plan_with_rollouts(
-    engine: &Engine,
-    fetched: &Fetched,
-    rollouts: &RolloutPlan,
-    additions: &mut StatusAdditions,
-) -> Plan {
-    let mut plan = Plan::default();
+/// Plans one round for an engine.
+pub(super) fn plan_with_rollouts(engine: &Engine, fetched: &Fetched, rollouts: &RolloutPlan) -> Plan {
+    let mut plan = Plan::after(fetched.object.status.as_ref());
     plan.alerts.extend(generator::stored_alert(&fetched.object));
     let locations = snapshots::locations(engine, fetched, &mut plan.alerts);
     let engine = &*locations.engine;
     let backend = log_backend::of(engine);
-    let log = backend.plan(fetched, &mut plan, additions);
+    let log = backend.plan(fetched, &mut plan);
     // The Secret depends on the log, but is written first so that an unavailable backend does not delay it.
     let log_actions = std::mem::take(&mut plan.actions);
     plan.follow = heartbeat_settings(engine, &log);

@@ -108,7 +108,7 @@ pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
         broker_quota_pods: inputs.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
         snapshots: snapshots::newest(&previous.snapshots, inputs.view, log, inputs.numbers),
         rollouts: rollouts::reported(&previous.rollouts, inputs.view, log),
-        subscriptions: previous.subscriptions.clone(),
+        ..previous.clone()
     }
 }
 

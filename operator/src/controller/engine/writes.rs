@@ -37,7 +37,7 @@ pub(super) async fn finalizer(
     Ok(())
 }
 
-/// Writes the engine's status, with the status additions of `object`. Does nothing if the engine was recreated under
+/// Writes the engine's status. Does nothing if the engine was recreated under
 /// the same name in the meantime, because the new one has a different log.
 ///
 /// # Errors

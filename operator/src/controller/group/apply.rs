@@ -6,7 +6,6 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-use decree_crds::group::additions::StatusAdditions;
 use decree_crds::group::status::{ConsensusGroupStatus, EngineStatus, GenesisStatus};
 use decree_crds::{ConsensusGroup, labels};
 use decree_wire::group::Genesis;
@@ -481,21 +480,9 @@ async fn set_deletion_cost(name: &GroupName, pod: &str, cost: &str, context: &Co
 /// # Errors
 /// If the API request fails.
 pub async fn status(name: &GroupName, status: &ConsensusGroupStatus, context: &Context) -> Result<(), Error> {
-    let Some(group) = fetch::read_group(name, context).await? else { return Ok(()) };
-    status_with_additions(name, status, &group.status_additions(), context).await
-}
-
-/// Like [`status`], but also replaces the status's additions.
-pub(super) async fn status_with_additions(
-    name: &GroupName,
-    status: &ConsensusGroupStatus,
-    additions: &StatusAdditions,
-    context: &Context,
-) -> Result<(), Error> {
     let mut updated = Box::new(ConsensusGroup::new(&name.name, Default::default()));
     updated.metadata.namespace = Some(name.namespace.clone());
     updated.status = Some(ConsensusGroupStatus { genesis: None, engine: None, ..status.clone() });
-    updated.set_status_additions(additions);
     if let Some(group) = api::apply_status(&*updated, context).await? {
         context.group_cache().record_write(name, api::version(&group));
     }

@@ -140,7 +140,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         let uid = object.uid().unwrap_or_default();
         Some(context.group_cache().decisions(name, (&uid, topic), Instant::now()))
     });
-    let archive = match referencing.iter().find(is_bound).is_some_and(|engine| engine.has_bucket()) {
+    let archive = match referencing.iter().find(is_bound).is_some_and(|engine| engine.spec.has_bucket()) {
         true => archive::look_up(&pods, &context.calls).await,
         false => Archive::NotConfigured,
     };

@@ -18,21 +18,19 @@ pub fn may_route(class: &Agent) -> bool {
 
 /// Adds the recorded upstreams to the settings of every class. Only a class with a hook gets their routes.
 pub(super) fn add(object: &DecisionEngine, classes: &mut [Class], errors: &mut ValidationErrors) {
-    let all_additions = object.spec_additions();
     let mut recorded = Vec::new();
     let mut streamed = Vec::new();
     let mut routed = Routes::new();
     for upstream in &object.spec.upstreams {
         let name = &upstream.name;
-        let additions = all_additions.upstream(name);
         if upstream.record {
             recorded.push(name.clone());
         }
-        if additions.stream {
+        if upstream.stream {
             errors.require(upstream.record, format!("spec.upstreams[{name}].stream requires record: true"));
             streamed.push(name.clone());
         }
-        match additions.match_url.map(|url| prefix(upstream, &url, &routed)) {
+        match upstream.match_url.as_ref().map(|url| prefix(upstream, url, &routed)) {
             Some(Ok(prefix)) => _ = routed.insert(name.clone(), prefix),
             Some(Err(error)) => errors.require(false, format!("spec.upstreams[{name}].matchUrl {error}")),
             None => {}

@@ -120,7 +120,7 @@ fn quota(spec: &quota::Quota) -> Quota {
 }
 
 fn snapshots(spec: &snapshots::Snapshots, object: &DecisionEngine) -> Snapshots {
-    let s3 = object.bucket().map(|bucket| Server::Snapshots(bucket.provider).bucket(&bucket));
+    let s3 = object.spec.bucket().map(|bucket| Server::Snapshots(bucket.provider).bucket(&bucket));
     let agents = &object.spec.agents;
     Snapshots {
         every_commands: u64::try_from(spec.every_commands).unwrap_or(0),

@@ -22,10 +22,10 @@ pub(super) fn check(object: &DecisionEngine, errors: &mut ValidationErrors) {
     if let Some(snapshots) = &spec.snapshots {
         let raft = spec.consensus_group.is_some();
         errors.require(
-            raft || object.has_bucket(),
+            raft || object.spec.has_bucket(),
             "spec.snapshots.s3 is required with the Kafka backend and the Pulsar backend, or else azure or gcs",
         );
-        check_buckets("spec.snapshots", &object.buckets(), errors);
+        check_buckets("spec.snapshots", &snapshots.buckets(), errors);
         errors.require(
             !(raft && snapshots.trim_log),
             "spec.snapshots.trimLog must not be set with spec.consensusGroup, because a Raft log is always \
@@ -77,12 +77,9 @@ fn check_class(agent: &Agent, enabled: bool, errors: &mut ValidationErrors) {
 }
 
 /// A class's `snapshot.volume.exclude`.
-pub(super) fn excluded_paths(
-    object: &DecisionEngine,
-    class: &str,
-    errors: &mut ValidationErrors,
-) -> Vec<String> {
-    let paths = object.spec_additions().agent(class).snapshot.volume.exclude;
+pub(super) fn excluded_paths(agent: &Agent, errors: &mut ValidationErrors) -> Vec<String> {
+    let class = &agent.class;
+    let paths = agent.volume().map(|volume| volume.exclude.clone()).unwrap_or_default();
     for path in &paths {
         if let Some(error) = exclusion_error(path) {
             errors.require(false, format!("spec.agents[{class}].snapshot.volume.exclude: {path:?} {error}"));
@@ -214,10 +211,9 @@ mod tests {
             let class = format!(
                 "class: a, app: {{port: 80, stateCheckIgnore: [/a.db]}}, snapshot: {{volume: {{name: data, {field}}}}}"
             );
-            let object =
-                serde_yaml::from_str(&format!("metadata: {{}}\nspec: {{agents: [{{{class}}}]}}")).unwrap();
+            let agent = serde_yaml::from_str(&format!("{{{class}}}")).unwrap();
             let mut errors = ValidationErrors::default();
-            let paths = excluded_paths(&object, "a", &mut errors);
+            let paths = excluded_paths(&agent, &mut errors);
             errors.into_message().map_or(Ok(paths), Err)
         };
         assert_eq!(excluded(""), Ok(vec![]));

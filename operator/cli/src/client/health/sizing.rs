@@ -69,7 +69,7 @@ fn copy_space(files: u64, volume: u64) -> u64 {
 /// The bytes that snapshots can take on the volume of an agent of `class`. `retain` gives way, so it does not count.
 fn snapshot_space(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<u64> {
     let settings = engine.spec.snapshots.as_ref()?;
-    if engine.has_bucket() {
+    if engine.spec.has_bucket() {
         return compressed_size(class, agents);
     }
     let whole_copies = u64::from(settings.keep.unsigned_abs()) + 1;
@@ -110,7 +110,7 @@ fn check_pause(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Opti
     if pause < LONG_PAUSE || !has_blocks(engine, class) {
         return None;
     }
-    let fix = if engine.spec_additions().agent(&class.class).snapshot.volume.pin_sqlite == Some(true) {
+    let fix = if class.pins_sqlite() {
         "Only a SQLite database in WAL mode with an open connection is pinned, and the sidecar needs room for a copy."
     } else {
         "If the state is in SQLite, use WAL mode, and consider snapshot.volume.pinSqlite."

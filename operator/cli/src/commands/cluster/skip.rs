@@ -12,7 +12,6 @@ use super::patch::annotate;
 use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, message};
 use crate::client::sidecar::entry::Entry;
-use crate::client::sidecar::status::named_command;
 use crate::commands::approval::{Confirmation, Wait};
 use crate::util::object_name;
 use crate::util::output::Output;
@@ -81,7 +80,7 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
         match message(engine_conditions(&engine), "SkipRefused") {
             _ if is_skipped(&engine, position) => Ok(Some(position)),
             Some(refusal) if Some(refusal) != stale => {
-                if !is_premature(cluster, &engine, refusal, position).await? {
+                if !is_premature(cluster, &engine, position).await? {
                     // The agents may have continued because the operator proceeded meanwhile.
                     let current = cluster.engine(name).await?;
                     let is_refused = message(engine_conditions(&current), "SkipRefused") == Some(refusal);
@@ -96,17 +95,9 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
 }
 
 /// Whether the operator refuses only because no heartbeat has reported the halt yet. It proceeds when one does.
-async fn is_premature(
-    cluster: &Cluster,
-    engine: &DecisionEngine,
-    refusal: &str,
-    position: u64,
-) -> Result<bool> {
-    let is_not_blocked = match engine.status_additions().refused_skip {
-        Some(refused) => refused.not_blocked,
-        None => refusal.contains("no agent is blocked"),
-    };
-    if !is_not_blocked {
+async fn is_premature(cluster: &Cluster, engine: &DecisionEngine, position: u64) -> Result<bool> {
+    let refused = engine.status.as_ref().and_then(|status| status.refused_skip.as_ref());
+    if !refused.is_some_and(|refused| refused.not_blocked) {
         return Ok(false);
     }
     let agents = agents::list(cluster, engine).await?;
@@ -126,10 +117,7 @@ async fn poison_command(
         || agents.iter().filter_map(|agent| Some((agent.name.as_str(), agent.status.as_ref().ok()?)));
     let blocked = statuses().filter_map(|(_, status)| status.blocked_at()).min();
     // Only the operator knows about a command that crashes successive pods.
-    let reported = match engine.status_additions().halted_at {
-        Some(position) => u64::try_from(position).ok(),
-        None => message(engine_conditions(engine), "AgentHalted").and_then(named_command),
-    };
+    let reported = engine.status.as_ref().and_then(|status| u64::try_from(status.halted_at?).ok());
     let halted_at =
         blocked.or(reported).context("no agent has halted at a command, so there is nothing to skip")?;
     let from = named.unwrap_or(halted_at);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use decree_crds::engine::additions::SpecAdditions;
 use decree_crds::engine::snapshots::Snapshots;
 use decree_crds::{DecisionEngine, DecisionEngineSpec};
 
@@ -19,7 +18,6 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// upstreams of `--upstream` remain. The sidecar has no address for any other, and fails its calls that have no record.
 /// It has no endpoint for any subscription either.
 pub(super) fn isolate(engine: &mut DecisionEngine, options: &Options) {
-    engine.set_spec_additions(&SpecAdditions::default());
     let spec = &mut engine.spec;
     let DecisionEngineSpec {
         version,
@@ -33,6 +31,8 @@ pub(super) fn isolate(engine: &mut DecisionEngine, options: &Options) {
     upstreams.retain(|upstream| options.upstream.iter().any(|flag| flag.name == upstream.name));
     for upstream in &mut upstreams {
         upstream.record = false;
+        upstream.stream = false;
+        upstream.match_url = None;
         // An export does not have the timeouts, and a model can need more than the default.
         if options.filename.is_empty() {
             upstream.timeout = Duration::from_secs(options.command_timeout).min(MAX_UPSTREAM_TIMEOUT).into();
@@ -40,9 +40,15 @@ pub(super) fn isolate(engine: &mut DecisionEngine, options: &Options) {
     }
     for class in &mut agents {
         class.app.state_check = None;
+        class.app.volume_check = None;
         class.rollout = None;
+        if let Some(volume) = class.snapshot.as_mut().and_then(|source| source.volume.as_mut()) {
+            volume.exclude.clear();
+            volume.pin_sqlite = None;
+        }
         if let Some(replicate) = &mut class.replicate {
             replicate.authorize = None;
+            replicate.read_your_writes = None;
             for rule in &mut replicate.rules {
                 rule.enrich.clear();
             }

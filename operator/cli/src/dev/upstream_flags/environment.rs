@@ -30,10 +30,8 @@ pub(in crate::dev) fn warnings(
         ));
     }
 
-    let additions = engine.spec_additions();
     let needs_system_roots = upstreams.iter().any(|upstream| {
-        let is_routed = additions.upstream(&upstream.name).match_url.is_some();
-        is_routed && upstream.url.starts_with("https://") && upstream.tls.is_none()
+        upstream.match_url.is_some() && upstream.url.starts_with("https://") && upstream.tls.is_none()
     });
     if let Some((name, _)) = first_set(&CA_VARIABLES)
         && needs_system_roots

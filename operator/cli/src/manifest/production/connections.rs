@@ -129,9 +129,10 @@ pub(super) fn needed_by(agent: &Agent, scope: &Scope<'_>) -> Vec<Connection> {
 
 /// Where a sidecar without a Secret may get its credentials for the bucket and for Amazon MSK.
 fn to_identity_services(scope: &Scope<'_>) -> Vec<Connection> {
-    let bucket = scope.engine.bucket().filter(|bucket| bucket.secret.is_none() && bucket.endpoint.is_none());
+    let bucket =
+        scope.engine.spec.bucket().filter(|bucket| bucket.secret.is_none() && bucket.endpoint.is_none());
     let provider = bucket.map(|bucket| bucket.provider);
-    let iam = scope.engine.spec_additions().kafka.aws_iam;
+    let iam = scope.engine.spec.kafka.as_ref().and_then(|kafka| kafka.aws_iam.as_ref());
     let mut all = Vec::new();
     if provider == Some(Provider::S3) || iam.is_some_and(|iam| iam.secret.is_none()) {
         all.push(connection(Egress, Peer::Address(POD_IDENTITY_AGENT), 80, "EKS Pod Identity", IDENTITY));
@@ -223,7 +224,7 @@ fn service_urls(engine: &DecisionEngine) -> Vec<(&'static str, String)> {
         urls.push(("kafka", format!("kafka://{server}")));
     }
     urls.extend(spec.pulsar.as_ref().map(|pulsar| ("pulsar", pulsar.service_url.clone())));
-    if let Some(bucket) = engine.bucket() {
+    if let Some(bucket) = engine.spec.bucket() {
         let account = bucket.name.split('/').next().unwrap_or_default();
         let (field, default) = match bucket.provider {
             Provider::Azure => ("snapshots.azure", format!("https://{account}.blob.core.windows.net")),

@@ -114,7 +114,7 @@ fn durability(engine: &DecisionEngine) -> Vec<Finding> {
         ));
         return findings;
     };
-    if !engine.has_bucket() {
+    if !engine.spec.has_bucket() {
         findings.push(Finding::warning(
             "SnapshotsInCluster",
             "The snapshots are only on the pods' volumes, and are lost with them. A backup of those volumes, such as \
@@ -138,7 +138,7 @@ fn connections(engine: &DecisionEngine) -> Vec<Finding> {
     let mut services = Vec::new();
     if let Some(kafka) = &spec.kafka {
         let has_login = kafka.sasl.is_some()
-            || engine.spec_additions().kafka.aws_iam.is_some()
+            || kafka.aws_iam.is_some()
             || kafka.tls.as_ref().is_some_and(|tls| tls.client_secret.is_some());
         services.push(("kafka", kafka.tls.is_some(), has_login, kafka.admin.is_some()));
     }
@@ -152,7 +152,7 @@ fn connections(engine: &DecisionEngine) -> Vec<Finding> {
         services.push(("conflictFree.redis", redis.url.starts_with("rediss:"), has_login, true));
     }
     let bucket_field;
-    if let Some(bucket) = engine.bucket()
+    if let Some(bucket) = engine.spec.bucket()
         && let Some(endpoint) = &bucket.endpoint
     {
         bucket_field = format!("snapshots.{}", bucket.provider.field());

@@ -1,6 +1,6 @@
 //! The `Recovered` condition: which writes an accepted recovery lost, and from what time.
 
-use decree_crds::group::additions::LossStartStatus;
+use decree_crds::group::status::LossStartStatus;
 use decree_crds::labels;
 use decree_wire::group::Genesis;
 use decree_wire::position::Position;
@@ -61,11 +61,7 @@ fn observed_start(facts: &Facts, genesis: &Genesis, Lost { from, known }: Lost) 
 }
 
 fn start_at(genesis: &Genesis, time: Timestamp, approximate: bool) -> LossStartStatus {
-    let mut start = LossStartStatus::default();
-    start.incarnation.clone_from(&genesis.incarnation.0);
-    start.time = time.to_string();
-    start.approximate = approximate;
-    start
+    LossStartStatus { incarnation: genesis.incarnation.0.clone(), time: time.to_string(), approximate }
 }
 
 /// The start in a `message` about the same loss.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_crds::engine::additions::StatusAdditions;
 use decree_wire::ancestor::Ancestor;
 use decree_wire::document::Document;
 use decree_wire::position::{EngineName, Incarnation};
@@ -33,8 +32,8 @@ pub(crate) trait LogBackend: Send + Sync {
     where
         Self: Sized;
 
-    /// Adds the actions, problems and status of the log and its topics to `plan` and `additions`. Must do no I/O.
-    fn plan(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) -> LogPlan;
+    /// Adds the actions, problems and status of the log and its topics to `plan`. Must do no I/O.
+    fn plan(&self, fetched: &Fetched, plan: &mut Plan) -> LogPlan;
 
     /// Whether agents are blocked until they see `document` instead of the one in the `stored` Secret.
     fn needs_refresh(&self, _document: &Document, _stored: Option<&Secret>) -> bool {

@@ -10,7 +10,6 @@ mod topic_settings;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use decree_crds::engine::additions::StatusAdditions;
 use decree_wire::position::EngineName;
 
 use super::interface::{LogBackend, LogPlan, ReadError, Round};
@@ -52,13 +51,13 @@ impl LogBackend for KafkaLog<'_> {
         Ok(())
     }
 
-    fn plan(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) -> LogPlan {
+    fn plan(&self, fetched: &Fetched, plan: &mut Plan) -> LogPlan {
         let Self { engine, kafka } = *self;
         plan.topic = fetched.recorded_topic().cloned();
         match &fetched.topics {
             None => plan.waiting = Some("Fetching topic metadata from Kafka."),
             Some(Err(error)) => plan.problems.push(Problem::kafka(error, &kafka.servers)),
-            Some(Ok(topics)) => log_topics::plan(engine, kafka, fetched, topics, plan, additions),
+            Some(Ok(topics)) => log_topics::plan(engine, kafka, fetched, topics, plan),
         }
         other_topics::plan_events_and_access(engine, &GroupTopics::default(), fetched, plan);
         let has_topic = plan.topic.is_some()

@@ -5,7 +5,6 @@ mod plan;
 mod provision;
 
 use async_trait::async_trait;
-use decree_crds::engine::additions::StatusAdditions;
 use decree_wire::document::Document;
 use decree_wire::position::EngineName;
 use k8s_openapi::api::core::v1::Secret;
@@ -41,14 +40,14 @@ impl LogBackend for PulsarLog<'_> {
         Ok(())
     }
 
-    fn plan(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) -> LogPlan {
+    fn plan(&self, fetched: &Fetched, plan: &mut Plan) -> LogPlan {
         let Self { engine, pulsar } = *self;
         plan.topic = fetched.recorded_topic().cloned();
         plan.alerts.extend(plan::shared_token_warning(pulsar));
         match &fetched.topics {
             None => plan.waiting = Some("Fetching topic metadata from Pulsar."),
             Some(Err(error)) => plan.problems.push(Problem::pulsar(error)),
-            Some(Ok(topics)) => plan::topics(engine, pulsar, fetched, topics, plan, additions),
+            Some(Ok(topics)) => plan::topics(engine, pulsar, fetched, topics, plan),
         }
         let connection =
             if plan.topic.is_some() { fetched.credentials.pulsar.clone().and_then(Result::ok) } else { None };

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use decree_crds::engine::additions::StatusAdditions;
 use decree_crds::engine::status::LogStatus;
 use decree_wire::document::file;
 use decree_wire::document::group::Group;
@@ -67,11 +66,11 @@ impl LogBackend for RaftLog<'_> {
         Ok(())
     }
 
-    fn plan(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) -> LogPlan {
+    fn plan(&self, fetched: &Fetched, plan: &mut Plan) -> LogPlan {
         // Topics come first: with `Published` durability, the settings entry cannot commit without the decisions
         // topic.
         let topics = self.plan_topics(fetched, plan);
-        self.plan_settings(fetched, plan, additions);
+        self.plan_settings(fetched, plan);
         other_topics::plan_events_and_access(self.engine, &topics, fetched, plan);
         let (config, certified) = self.sidecar_config(&topics, fetched);
         let genesis = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
@@ -136,7 +135,7 @@ impl RaftLog<'_> {
         topics
     }
 
-    fn plan_settings(&self, fetched: &Fetched, plan: &mut Plan, additions: &mut StatusAdditions) {
+    fn plan_settings(&self, fetched: &Fetched, plan: &mut Plan) {
         plan.log = fetched.object.status.as_ref().and_then(|status| status.log.clone());
         let missing = GroupView::default();
         let view = fetched.group.as_ref().unwrap_or(&missing);
@@ -158,10 +157,10 @@ impl RaftLog<'_> {
                 } else if let Some(effective) =
                     settings::plan(self.engine, fetched, position, &first, &id, &mut recorded, plan)
                 {
-                    generator::record(&effective, fetched, additions);
+                    generator::record(&effective, fetched, plan);
                 }
             }
-            Verdict::Unsettled => settings::plan_first(self.engine, fetched, plan, additions),
+            Verdict::Unsettled => settings::plan_first(self.engine, fetched, plan),
             Verdict::Reading(from) => plan.actions.push(Action::FindSettings { id: id.clone(), from }),
             Verdict::Unled | Verdict::Refused(_) => {}
         }

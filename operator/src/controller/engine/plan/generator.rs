@@ -3,8 +3,9 @@
 //! A log on a topic starts before any pod, so the operator cannot know what the sidecars of `sidecar.image` support.
 //! Such a log starts with an old generator, and `status.generatorsPending` lets it change once, when they report.
 
+use super::action::Plan;
 use decree_crds::DecisionEngine;
-use decree_crds::engine::additions::{GeneratorStatus, StatusAdditions};
+use decree_crds::engine::status::GeneratorStatus;
 use decree_wire::hook::{
     Capability, GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL,
     GENERATOR_7_LEVEL, choose_generator,
@@ -57,15 +58,12 @@ pub(super) fn awaits_sidecars(fetched: &Fetched) -> bool {
 }
 
 /// Records the generators of the `effective` settings, which must be those that this round wants.
-pub(crate) fn record(effective: &Settings, fetched: &Fetched, additions: &mut StatusAdditions) {
+pub(crate) fn record(effective: &Settings, fetched: &Fetched, plan: &mut Plan) {
     let of_class = |class: &String| {
-        let mut status = GeneratorStatus::default();
-        status.generator = effective.generator(class)?.cast_signed();
-        status.class.clone_from(class);
-        Some(status)
+        Some(GeneratorStatus { class: class.clone(), generator: effective.generator(class)?.cast_signed() })
     };
-    additions.generators = effective.classes.keys().filter_map(of_class).collect();
-    additions.generators_pending &= awaits_sidecars(fetched);
+    plan.generators = effective.classes.keys().filter_map(of_class).collect();
+    plan.generators_pending &= awaits_sidecars(fetched);
 }
 
 /// Repeats the stored condition. An older operator reads the generators from it, so it must outlast an outage.
@@ -243,11 +241,11 @@ mod tests {
 
     /// Plans a round, and stores its status.
     fn reconcile(state: &mut Fetched) -> Plan {
-        let mut additions = state.object.status_additions();
-        let rollouts = rollout::plan(&unnamed(), state, &Default::default());
-        let planned = plan_with_rollouts(&unnamed(), state, &rollouts, &mut additions);
+        let planned = plan(&unnamed(), state);
         store(&planned, state);
-        state.object.set_status_additions(&additions);
+        let status = state.object.status.as_mut().unwrap();
+        status.generators.clone_from(&planned.generators);
+        status.generators_pending = planned.generators_pending;
         planned
     }
 
@@ -267,9 +265,9 @@ mod tests {
         {
             let mut state = recreated(settings(1, 8));
             state.object.spec.sidecar.image = Some("mirror/sidecar".into());
-            let mut additions = StatusAdditions::default();
-            super::super::settings::plan_first(&unnamed(), &state, &mut Plan::default(), &mut additions);
-            state.object.set_status_additions(&additions);
+            let mut first = Plan::default();
+            super::super::settings::plan_first(&unnamed(), &state, &mut first);
+            state.object.status.as_mut().unwrap().generators_pending = first.generators_pending;
             assert_eq!(appended(&reconcile(&mut state)), None);
 
             state.view = level::tests::agents(&[22, reported]).view;
@@ -277,7 +275,7 @@ mod tests {
             assert_eq!(appended(&reconcile(&mut state)), Some(generator));
             state.read.as_mut().unwrap().last = Some((6, settings(generator, level)));
             assert_eq!(appended(&reconcile(&mut state)), None);
-            assert!(!state.object.status_additions().generators_pending);
+            assert!(!state.object.status.as_ref().unwrap().generators_pending);
 
             state.view = level::tests::agents(&[22, 22]).view;
             assert_eq!(appended(&reconcile(&mut state)), None, "an upgrade alone");

@@ -364,7 +364,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
 /// The level in the annotation or the one that a new log's generators wait for, or else the lowest.
 fn requested(fetched: &Fetched) -> u32 {
     let mut level = request::level(&fetched.object).ok().flatten();
-    if fetched.object.status_additions().generators_pending {
+    if fetched.object.status.as_ref().is_some_and(|status| status.generators_pending) {
         level = level.max(generator::newest_level(fetched));
     }
     level.unwrap_or(BASE_LEVEL)

@@ -2,7 +2,6 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use decree_crds::engine::additions::StatusAdditions;
 use decree_crds::engine::status::{SettingsStatus, TopicStatus};
 use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
 
@@ -31,15 +30,10 @@ pub enum Step {
 }
 
 /// Plans the first settings entry of a new log.
-pub(crate) fn plan_first(
-    engine: &Engine,
-    fetched: &Fetched,
-    plan: &mut Plan,
-    additions: &mut StatusAdditions,
-) {
+pub(crate) fn plan_first(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
     plan.actions.push(Action::AppendSettings(level::first_settings(engine, fetched)));
-    additions.generators.clear();
-    additions.generators_pending = !level::has_default_image(fetched) && generator::awaits_sidecars(fetched);
+    plan.generators.clear();
+    plan.generators_pending = !level::has_default_image(fetched) && generator::awaits_sidecars(fetched);
 }
 
 /// Like [`plan`], for a log topic that may have no settings entry yet. Adds the topic to the plan.
@@ -49,19 +43,18 @@ pub(crate) fn plan_topic(
     mut topic: TopicStatus,
     first: Option<(u64, Box<Settings>)>,
     plan: &mut Plan,
-    additions: &mut StatusAdditions,
 ) -> Option<Settings> {
     let effective = match first {
         Some((position, first)) => {
             self::plan(engine, fetched, position, &first, &topic.id, &mut topic.settings, plan)
         }
         None => {
-            plan_first(engine, fetched, plan, additions);
+            plan_first(engine, fetched, plan);
             None
         }
     };
     if let Some(effective) = &effective {
-        generator::record(effective, fetched, additions);
+        generator::record(effective, fetched, plan);
     }
     plan.topic = Some(topic);
     effective
@@ -90,7 +83,7 @@ pub(crate) fn plan(
     let mut wanted = Settings { version, totals, ..engine.settings_at(&first.cluster, level) };
     let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
     let effective = scanned.or(recorded.is_none().then_some(first));
-    let is_pending = fetched.object.status_additions().generators_pending;
+    let is_pending = fetched.object.status.as_ref().is_some_and(|status| status.generators_pending);
     // Until the scan ends, this is a guess. A wrong one matches no recorded hash, and nothing is appended before then.
     generator::inherit(&mut wanted, &fetched.object, |class| match effective {
         _ if is_pending => None,

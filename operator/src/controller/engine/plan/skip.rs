@@ -14,9 +14,9 @@ mod log;
 use std::collections::BTreeSet;
 
 use decree_crds::engine::DecisionEngineSpec;
-use decree_crds::engine::additions::RefusedSkipStatus;
 use decree_crds::engine::agents::Digest;
 use decree_crds::engine::status::PlaceStatus;
+use decree_crds::engine::status::RefusedSkipStatus;
 use decree_crds::labels;
 use decree_wire::ancestor;
 use decree_wire::document::skips::{Place, Skips, Withheld};
@@ -67,9 +67,10 @@ pub(crate) fn plan(
 pub(crate) fn refusal_status(fetched: &Fetched, alerts: &[Alert]) -> Option<RefusedSkipStatus> {
     let position = Position(fetched.object.annotations().get(labels::SKIP)?.trim().parse().ok()?);
     let not_blocked = with_remedy(Refusal::NotBlocked, position, "");
-    let mut status = RefusedSkipStatus::default();
-    status.position = i64::try_from(position.0).ok()?;
-    status.not_blocked = alerts.contains(&not_blocked);
+    let status = RefusedSkipStatus {
+        position: i64::try_from(position.0).ok()?,
+        not_blocked: alerts.contains(&not_blocked),
+    };
     alerts.iter().any(|alert| alert.reason == not_blocked.reason).then_some(status)
 }
 

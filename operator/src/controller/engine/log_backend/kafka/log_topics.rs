@@ -1,6 +1,5 @@
 //! Plans the log topic and the heartbeats topic on Kafka. No I/O.
 
-use decree_crds::engine::additions::StatusAdditions;
 use decree_crds::engine::status::TopicStatus;
 use decree_wire::settings::Settings;
 
@@ -20,7 +19,6 @@ pub(super) fn plan(
     fetched: &Fetched,
     topics: &ObservedTopics,
     plan: &mut Plan,
-    additions: &mut StatusAdditions,
 ) {
     let log = topics.log.as_ref().map(|(log, _)| log);
     let covered = log.and_then(|log| trim::covered_offset(engine, fetched, &log.id));
@@ -54,7 +52,7 @@ pub(super) fn plan(
                 plan.alerts.extend(replication::drift(kafka, &kafka.topic, log));
                 plan.alerts.extend(log::missing_id_warning(&kafka.topic, log));
             }
-            plan_entries(engine, fetched, topic, settings, topics.start, plan, additions);
+            plan_entries(engine, fetched, topic, settings, topics.start, plan);
         }
     }
 }
@@ -97,13 +95,12 @@ fn plan_entries(
     first: Option<(u64, Box<Settings>)>,
     start: u64,
     plan: &mut Plan,
-    additions: &mut StatusAdditions,
 ) {
     // If the topic was trimmed past its settings entries, the recorded one takes their place.
     let cluster = topic.cluster.as_ref().unwrap_or(&fetched.cluster);
     let first = first.or_else(|| (start > 0).then(|| (start, Box::new(engine.settings(cluster)))));
     let has_settings = first.is_some();
-    let effective = settings::plan_topic(engine, fetched, topic, first, plan, additions);
+    let effective = settings::plan_topic(engine, fetched, topic, first, plan);
     if has_settings {
         trim::plan(engine, fetched, start, effective, plan);
     }

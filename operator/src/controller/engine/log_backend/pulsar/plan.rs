@@ -1,6 +1,5 @@
 //! Decides which of an engine's Pulsar topics to provision, and whether the log topic is the engine's. No I/O.
 
-use decree_crds::engine::additions::StatusAdditions;
 use decree_pulsar::Retention;
 use decree_wire::document::{Document, FILE};
 use k8s_openapi::api::core::v1::Secret;
@@ -24,7 +23,6 @@ pub(super) fn topics(
     fetched: &Fetched,
     topics: &ObservedTopics,
     plan: &mut Plan,
-    additions: &mut StatusAdditions,
 ) {
     let provision = to_provision(pulsar, topics)
         .into_iter()
@@ -35,7 +33,7 @@ pub(super) fn topics(
         Verdict::Refused(problem) => plan.problems.push(problem),
         Verdict::Ours { topic, settings } => {
             plan.actions.extend(provision);
-            settings::plan_topic(engine, fetched, topic, settings, plan, additions);
+            settings::plan_topic(engine, fetched, topic, settings, plan);
         }
     }
 }
