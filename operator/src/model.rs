@@ -9,7 +9,6 @@ mod duration;
 #[cfg(not(decree_quickstart))]
 #[cfg_attr(not(feature = "controller"), allow(dead_code))]
 pub(crate) mod env_defaults;
-pub mod extensions;
 pub mod feature_files;
 #[cfg(not(decree_quickstart))]
 pub mod generator;
@@ -27,6 +26,7 @@ mod rules;
 pub mod secrets;
 pub mod sidecar_config;
 pub mod skip;
+pub mod snapshot_locations;
 pub mod spec;
 pub mod spellings;
 pub mod subscriptions;

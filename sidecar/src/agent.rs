@@ -98,7 +98,7 @@ impl Agent {
                 Duration::from_secs(pod.linger_seconds),
             ),
             pod,
-            config_updates,
+            config_updates: config_updates.clone(),
             metrics,
             engine: watch::Sender::new(None),
             member: OnceLock::new(),
@@ -107,7 +107,7 @@ impl Agent {
             was_ready: AtomicBool::new(false),
             cancel_waits: CancellationToken::new(),
             blocked_operations: BlockedOperations::default(),
-            features: Features::default(),
+            features: Features::new(config_updates),
         }))
     }
 
@@ -352,7 +352,7 @@ impl Agent {
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
             troubles.extend(self.0.features.traffic.trouble(&rules));
             troubles.extend(self.0.features.traffic.token_keys_trouble());
-            troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));
+            troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.capture_settings()));
         }
         troubles.extend(self.engine().and_then(|engine| engine.proposer.overload_warning()));
         troubles.extend(self.0.features.scale.trouble());

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use decree_wire::command::{Identity, engine_source};
-use decree_wire::document::extensions::Overload;
+use decree_wire::document::overload::Overload;
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Position};
 use tokio::sync::{oneshot, watch};

@@ -84,7 +84,6 @@ pub(crate) use ports::streams::Streams;
 pub(crate) use schema::ApplyResult;
 pub use schema::Tally;
 pub(crate) use state::read_gate::PrefixGuard;
-pub(crate) use state::traffic::PassThroughGuard;
 pub use status::progress::{ApplicationHealth, Counts, Progress};
 pub use status::resolution::{KnownCommand, Resolution};
 pub(crate) use values::Values;

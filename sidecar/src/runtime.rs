@@ -162,7 +162,6 @@ pub async fn run(config: Config) -> Result<(), Error> {
     buffer::spool_to(&locations.state, locations.effective_state_limit());
     let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, config_updates, Metrics::default());
-    agent.features().watch_extensions(watch.extensions());
     let flushed = CancellationToken::new();
     let stopped = CancellationToken::new();
     let proxy_threads = ProxyThreads::start(locations.proxy_threads).map_err(Error::Threads)?;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::comparison::Comparison;
+use decree_wire::document::Document;
 use decree_wire::document::batch::BatchLimits;
-use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::{Skips, UnaffectedClasses};
 use decree_wire::document::{StateCheck, snapshots};
 use decree_wire::heartbeat::{CallsFor, Heartbeat, State};
@@ -322,11 +322,11 @@ impl Sidecar {
 
     /// Applies the accepted replay, the shared state and the classes that are unaffected by skips, from a new or changed
     /// configuration.
-    pub fn set_extensions(&self, extensions: &Extensions) {
-        self.handover.configure_sharing(extensions.state_sharing.get(&self.class).cloned());
-        self.accepted_replay.send_replace(extensions.accept_replay);
-        self.unaffected.lock().clone_from(&extensions.unaffected_by_skips);
-        self.snapshots.set_skips(&self.skips.borrow(), &extensions.unaffected_by_skips);
+    pub fn set_document(&self, document: &Document) {
+        self.handover.configure_sharing(document.state_sharing.get(&self.class).cloned());
+        self.accepted_replay.send_replace(document.accept_replay);
+        self.unaffected.lock().clone_from(&document.unaffected_by_skips);
+        self.snapshots.set_skips(&self.skips.borrow(), &document.unaffected_by_skips);
     }
 
     /// Applies the skips of a changed configuration.

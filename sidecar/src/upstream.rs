@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use decree_kafka::Tls;
-use decree_wire::document::features::Upstream as Settings;
+use decree_wire::document::Document;
 use http::{HeaderMap, Request, Response, Uri};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
@@ -15,7 +14,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use url::Url;
 
-use crate::config::watcher::LoadedExtensions;
+use crate::config::credentials::FeatureCredentials;
 use crate::scale::Scale;
 
 mod breaker;
@@ -41,26 +40,20 @@ pub(crate) struct Upstreams(RwLock<BTreeMap<String, (Arc<Upstream>, HeaderMap)>>
 
 impl Upstreams {
     /// Replaces the set of upstreams. An unchanged upstream keeps its breaker and its connections.
-    pub(crate) fn configure(
-        &self,
-        wanted: &[Settings],
-        certificates: &BTreeMap<String, Tls>,
-        mut loaded: LoadedExtensions,
-        scale: &Scale,
-    ) {
+    pub(crate) fn configure(&self, document: &Document, credentials: &FeatureCredentials, scale: &Scale) {
         let mut current = self.0.write();
-        let next = wanted.iter().map(|settings| {
+        let next = document.features.upstreams.iter().map(|settings| {
             let name = &settings.name;
             let config = Config {
                 settings: settings.clone(),
-                tls: certificates.get(name).cloned().unwrap_or_default(),
-                egress: loaded.extensions.upstream_egress.remove(name).unwrap_or_default(),
-                access_key: loaded.upstream_keys.remove(name),
+                tls: credentials.upstream_tls.get(name).cloned().unwrap_or_default(),
+                egress: document.upstream_egress.get(name).cloned().unwrap_or_default(),
+                access_key: credentials.upstream_keys.get(name).cloned(),
             };
             let unchanged = current.get(name).map(|(old, _)| old).filter(|old| old.config == config);
             let upstream =
                 unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(config, scale.clone())));
-            (name.clone(), (upstream, loaded.upstream_headers.remove(name).unwrap_or_default()))
+            (name.clone(), (upstream, credentials.upstream_headers.get(name).cloned().unwrap_or_default()))
         });
         *current = next.collect();
     }

@@ -1,61 +1,57 @@
 //! The sidecar configuration, which the operator distributes to an engine's agents in one Secret.
-//!
-//! A configuration has level 1, or 5 with `authorize`, 6 with `pulsar`, 9 with `enrich`, 10 with `import`, 11 with
-//! `upstreamEgress`, 14 with `startNow`, 15 with `jwt` or a restricted local API, 16 with a structured webhook, or 22
-//! with a bucket outside S3 or with Amazon MSK's IAM.
-//! `Extensions` and `batch` were added without a level, and an older sidecar ignores them.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::position::EngineName;
+use crate::position::{EngineName, Position};
+use crate::rollout::{Rollout, StateSharing};
 use crate::settings::{EVENTS_LEVEL, SNAPSHOT_LEVEL, Settings};
+use crate::subscription::{Webhook, path_error};
 
-#[doc(hidden)]
 pub mod backtest;
 pub mod batch;
+pub mod capture;
 pub mod egress;
 pub mod enrich;
-pub mod extensions;
 pub mod features;
 pub mod group;
+pub mod import;
 pub mod jwt;
 mod keys;
 pub mod local_api;
+pub mod overload;
 pub mod proxy;
-pub mod proxy_extensions;
 mod pulsar;
 pub mod skips;
 pub mod snapshots;
+pub mod streams;
 mod tls;
 
+use backtest::{Backtest, LiveCalls};
 use batch::BatchLimits;
+use capture::CaptureSettings;
+use egress::Egress;
 use features::Features;
 use group::{Group, IdentityFiles};
+use import::Import;
+use local_api::LocalApi;
+use overload::Overload;
 use proxy::Proxy;
 pub use pulsar::Pulsar;
-use skips::Skips;
+use skips::{Skips, UnaffectedClasses};
+use snapshots::S3;
+use streams::StreamLimits;
 pub use tls::{ClientCertificate, Tls};
 
 /// Key of the configuration in the engine's Secret, and its file name in the pod.
 pub const FILE: &str = "document.json";
 
-/// The [`Document::level`] of a configuration that any sidecar can use.
-pub const LEVEL: u32 = 1;
-/// The [`Document::level`] of a configuration with [`Proxy::authorize`]. An older sidecar must reject it, because
-/// it would order requests unchecked.
-pub const AUTHORIZE_LEVEL: u32 = 5;
-/// The [`Document::level`] of a configuration with [`Document::pulsar`].
-pub const PULSAR_LEVEL: u32 = 6;
-/// The [`Document::level`] of a configuration that verifies JWTs or restricts the local API. An older sidecar must
-/// reject it, because it would do neither.
-pub const ACCESS_LEVEL: u32 = 15;
-
 /// The sidecar configuration shared by all agents of an engine. See [`crate::pod`] for per-pod values.
 ///
 /// Anything that affects how a replica applies entries belongs in the log's [`Settings`] instead.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Document {
     /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read this configuration.
@@ -77,12 +73,101 @@ pub struct Document {
     pub classes: Vec<Class>,
     /// Agent heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Held and skipped commands. A sidecar that predates this field delivers them and never confirms a hold.
+    /// Held and skipped commands.
     #[serde(skip_serializing_if = "Skips::is_empty", default)]
     pub skips: Skips,
     /// Optional features. Their fields are at the top level of the JSON object.
     #[serde(flatten)]
     pub features: Features,
+    /// Limits on streamed responses, by class name. Other classes have the defaults.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub streams: BTreeMap<String, StreamLimits>,
+    /// Further settings for turning HTTP requests into commands, by class name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub proxies: BTreeMap<String, CaptureSettings>,
+    /// The classes that [compare their volume's files](crate::file_state), each with the interval in milliseconds.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub file_checks: BTreeMap<String, u64>,
+    /// Whether such a class also compares them under load. Otherwise [its interval](crate::file_state::implies_under_load)
+    /// decides.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub file_checks_under_load: BTreeMap<String, bool>,
+    /// The classes whose SQLite databases are pinned, instead of being read in a pause.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub pin_sqlite: Vec<String>,
+    /// The classes whose rollout strategy is `Handover`, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub rollouts: BTreeMap<String, Rollout>,
+    /// The classes that share their first start or have a request for a resync, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub state_sharing: BTreeMap<String, StateSharing>,
+    /// The classes whose agents wait for the settings entry that adds them, instead of replaying the log before it.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub start_now: Vec<String>,
+    /// A replay or a restored snapshot may differ from the recorded history up to this position.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub accept_replay: Option<Position>,
+    /// The classes that do not receive a command in [`Self::skips`].
+    #[serde(skip_serializing_if = "UnaffectedClasses::is_empty", default)]
+    pub unaffected_by_skips: UnaffectedClasses,
+    /// Where snapshots were stored before, newest first. They are read until the current location suffices.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub previous_buckets: Vec<S3>,
+    /// By upstream name, the file with the headers to add to each call, as a JSON object.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub upstream_headers: BTreeMap<String, String>,
+    /// The proxy and signature settings, by upstream name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub upstream_egress: BTreeMap<String, Egress>,
+    /// By class name, the `HOST:PORT` addresses whose direct calls are not reported.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub allow_direct: BTreeMap<String, Vec<String>>,
+    /// The endpoints of subscriptions, by subscription name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub webhooks: BTreeMap<String, Webhook>,
+    /// Set if the engine starts from an export. It must never be added or removed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub import: Option<Import>,
+    /// Makes the agent refuse writes, in preparation for the settings entry that makes the log read-only.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub read_only: bool,
+    /// For how many milliseconds every moment stays restorable.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub retain_ms: Option<u64>,
+    /// The total delivery time in milliseconds after which a snapshot is due.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub max_replay_ms: Option<u64>,
+    /// The lag in milliseconds above which an agent is not ready, if at least half of its class keeps up. Zero is off.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub max_lag_ms: Option<u64>,
+    /// How the agent treats more commands than its application can apply.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub overload: Option<Overload>,
+    /// Set if the local API is restricted.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub local_api: Option<LocalApi>,
+    /// The upstreams that take routed calls for any origin, because a flag has replaced their URL. Set only by `decree dev`.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub stand_ins: Vec<String>,
+    /// Makes [`Self::pin_sqlite`] apply to small databases too. Set only by `decree dev`.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub pins_any_size: bool,
+    /// Set only by `decree replay`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub backtest: Option<Backtest>,
+    /// Set only by `decree replay --upstream`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub live_calls: Option<LiveCalls>,
+    /// The command whose whole response a backtest writes to a file. Set only by `decree explain`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub whole_outcome: Option<Position>,
+    /// Makes the sidecar reorder commands with different keys, and list them in this file as it delivers them. A backtest
+    /// then takes the keys from its own class settings. Set only by `decree dev` and `decree replay`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub order_file: Option<PathBuf>,
+    /// Makes an empty replica start before this position, or else as early as it can. Set only by `decree dev`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub restore_before: Option<Position>,
 }
 
 /// The ordering backend.
@@ -334,6 +419,12 @@ impl Document {
         }
     }
 
+    /// The position of the log's first entry, if the engine starts from an export and that is known.
+    #[must_use]
+    pub fn first_position(&self) -> Option<Position> {
+        self.import.as_ref()?.first_position
+    }
+
     /// Returns the backend. `None` only for a configuration that [`Document::read`] rejects.
     #[must_use]
     pub fn order(&self) -> Option<Order<'_>> {
@@ -358,12 +449,20 @@ impl Document {
         let authorize = self.classes.iter().filter_map(|class| class.proxy.authorize.as_ref()?.tls.as_ref());
         let classes = headers.chain(authorize.flat_map(Tls::files));
         let pulsar = self.pulsar.iter().flat_map(|pulsar| pulsar.ca.iter().chain(&pulsar.token));
+        let buckets = self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3));
+        let jwt_issuers = self.proxies.values().filter_map(|proxy| proxy.jwt.as_ref()?.tls.as_ref());
         tls.chain(sasl)
             .chain(pulsar)
             .chain(identity)
             .chain(issuer)
             .chain(classes)
             .chain(self.features.files())
+            .chain(buckets.flat_map(S3::files))
+            .chain(jwt_issuers.flat_map(Tls::files))
+            .chain(self.upstream_headers.values())
+            .chain(self.upstream_egress.values().filter_map(Egress::access_key))
+            .chain(self.webhooks.values().flat_map(|webhook| &webhook.signing_secret))
+            .chain(self.local_api.iter().flat_map(|api| &api.token))
     }
 
     /// Returns whether `settings` from a log belong to this engine and cluster.
@@ -432,18 +531,84 @@ impl Document {
             "batch requires mode.apply",
         );
         check(self.skips.skipped.len() <= skips::MAX_SKIPPED, "skips.skipped has more than 64 entries");
+        check(
+            self.streams.values().all(StreamLimits::is_valid),
+            "the limits in streams must be from 1000 to 86400000",
+        );
+        check(
+            self.file_checks.values().all(|every_ms| *every_ms >= 1000),
+            "the intervals in fileChecks must be at least 1000",
+        );
+        check(
+            self.overload.is_none_or(|overload| overload.max_async_backlog != Some(0)),
+            "overload.maxAsyncBacklog must be at least 1",
+        );
         errors.extend(self.group.iter().flat_map(Group::validation_errors));
         errors.extend(self.classes.iter().flat_map(|class| class.proxy.validation_errors()));
         let batches = self.classes.iter().filter_map(|class| class.batch?.validate().err());
         errors.extend(batches.map(|message| format!("batch.{message}")));
         errors.extend(self.features.validation_errors());
+        errors.extend(self.upstream_reference_errors());
+        errors
+    }
+
+    /// The errors in the settings that may name an upstream.
+    fn upstream_reference_errors(&self) -> Vec<String> {
+        let mut errors = Vec::new();
+        for features::Upstream { name, url, .. } in &self.features.upstreams {
+            let error = self.upstream_egress.get(name).and_then(|egress| egress.validation_error(url));
+            errors.extend(error.map(|error| format!("upstreamEgress.{name}.{error}")));
+        }
+        let upstreams: Vec<_> =
+            self.features.upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
+        for (class, proxy) in &self.proxies {
+            let found = [proxy.validation_errors(), proxy.enrichment_errors(&upstreams)].concat();
+            errors.extend(found.iter().map(|error| format!("proxies.{class}.{error}")));
+        }
+        for (name, Webhook { upstream, path, .. }) in &self.webhooks {
+            let unknown =
+                (!upstreams.contains(&upstream.as_str())).then_some("upstream must be in upstreams");
+            let invalid_path = if path.is_empty() { None } else { path_error(path) };
+            let found = unknown.into_iter().chain(invalid_path);
+            errors.extend(found.map(|error| format!("webhooks.{name}.{error}")));
+        }
         errors
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// Reads a configuration that has the upstream `bank`, and `value` under `key`.
+    fn read_with(key: &str, value: Value) -> Result<Document, Error> {
+        let document = json!({
+            "level": 22, "engine": {"namespace": "a", "name": "b"}, "cluster": "c", "heartbeatMs": 1,
+            "kafka": {"bootstrapServers": ["k:1"], "topic": "t"},
+            "classes": [{"name": "x", "port": 1, "overdueAfterMs": 1, "mode": {"apply": {"path": "/"}}}],
+            "upstreams": [{"name": "bank", "url": "http://bank", "timeoutMs": 1}],
+            key: value,
+        });
+        Document::read(document.to_string().as_bytes())
+    }
+
+    #[test]
+    fn a_webhook_needs_its_upstream_and_a_valid_path() {
+        read_with("webhooks", json!({"pay": {"upstream": "bank"}})).unwrap();
+        let invalid = json!({"pay": {"upstream": "bnak", "path": "hooks"}});
+        let error = read_with("webhooks", invalid).unwrap_err().to_string();
+        assert!(error.contains("webhooks.pay.upstream") && error.contains("webhooks.pay.path"), "{error}");
+    }
+
+    #[test]
+    fn an_enrichment_needs_its_upstream() {
+        let calling = |upstream: &str| json!({"x": {"enrich": [{"into": "/risk", "upstream": upstream}]}});
+        read_with("proxies", calling("bank")).unwrap();
+        let error = read_with("proxies", calling("bnak")).unwrap_err().to_string();
+        assert!(error.contains("proxies.x.enrich[0].upstream must be"), "{error}");
+    }
 
     #[test]
     fn all_validation_errors_are_reported_together() {

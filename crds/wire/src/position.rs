@@ -39,7 +39,7 @@ impl fmt::Display for Incarnation {
 }
 
 /// An engine's namespace and name, which identify the owner of a log.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EngineName {
     /// The Kubernetes namespace.
     pub namespace: String,

@@ -229,7 +229,7 @@ impl Administrator {
         };
         let is_old_pod_left =
             cluster.pods.iter().any(|pod| pod.class() == ROLLING && pod.revision() == active);
-        if let Some(accepted) = cluster.extensions.accept_replay
+        if let Some(accepted) = cluster.document.accept_replay
             && self.accepted_for == Some(wanted)
         {
             let message =

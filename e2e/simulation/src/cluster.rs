@@ -1,7 +1,7 @@
 //! Kubernetes: starts containers, restarts and replaces what a sidecar asks for, and refreshes the mounted Secret.
 
 use decree_sidecar::simulation;
-use decree_wire::document::extensions::Extensions;
+use decree_wire::document::Document;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::CallsFor;
 use decree_wire::position::Position;
@@ -21,7 +21,7 @@ pub(crate) struct Cluster {
     /// The skips in the engine's Secret.
     pub(crate) secret: Skips,
     /// The accepted replay and the unaffected classes in that Secret.
-    pub(crate) extensions: Extensions,
+    pub(crate) document: Document,
     /// The rollout in that Secret.
     pub(crate) rollout: Rollout,
     pods_created: usize,
@@ -45,7 +45,7 @@ impl Cluster {
             pods_created: pods.len(),
             pods,
             secret: Skips::default(),
-            extensions: Extensions::default(),
+            document: Document::default(),
             rollout: Rollout::default(),
         }
     }
@@ -65,7 +65,7 @@ impl Cluster {
 
     /// Sets the annotation `decree.dev/accept-replay`.
     pub(crate) fn accept_replay(&mut self, position: Position) {
-        self.extensions.accept_replay = Some(position);
+        self.document.accept_replay = Some(position);
         self.world.lock().releases.accepted_replay = Some(position);
     }
 
@@ -171,16 +171,13 @@ impl Cluster {
         let [starts_sidecar, starts_application] =
             [starts_sidecar, starts_application].map(|starts| starts && may_start);
         if refreshes
-            && pod
-                .skips
-                .as_ref()
-                .is_some_and(|skips| *skips != self.secret || pod.extensions != self.extensions)
+            && pod.skips.as_ref().is_some_and(|skips| *skips != self.secret || pod.document != self.document)
         {
             tracing::info!(parent: &pod.span, "the Secret is refreshed");
             pod.skips = Some(self.secret.clone());
-            pod.extensions = self.extensions.clone();
+            pod.document = self.document.clone();
             if let Some(sidecar) = &pod.sidecar {
-                sidecar.set_extensions(&self.extensions);
+                sidecar.set_document(&self.document);
                 sidecar.set_skips(&self.secret);
             }
         }
@@ -195,7 +192,7 @@ impl Cluster {
             pod.send_heartbeat();
         }
         if starts_sidecar && pod.sidecar.is_none() {
-            for task in pod.start_sidecar(&self.secret, &self.extensions, &self.rollout) {
+            for task in pod.start_sidecar(&self.secret, &self.document, &self.rollout) {
                 self.scheduler.spawn(index, pod.span.clone(), task);
             }
         }

@@ -133,7 +133,7 @@ impl Operator {
             }
             cluster.secret = plan.skips;
         }
-        cluster.extensions.unaffected_by_skips = self.planner.unaffected().clone();
+        cluster.document.unaffected_by_skips = self.planner.unaffected().clone();
     }
 
     /// Asks for the skip of a command that halts an agent. If that is refused, sometimes deletes the pods that have

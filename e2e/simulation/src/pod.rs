@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_sidecar::simulation::{self, CrashPoint, Sidecar, Surroundings};
-use decree_wire::document::extensions::Extensions;
+use decree_wire::document::Document;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{Heartbeat, Trouble};
 use decree_wire::rollout::Rollout;
@@ -37,7 +37,7 @@ pub(crate) struct Pod {
     /// The skips in the pod's copy of the Secret. `None` until its containers start.
     pub(crate) skips: Option<Skips>,
     /// The other keys in that copy.
-    pub(crate) extensions: Extensions,
+    pub(crate) document: Document,
     /// The same for the rollout, if the class hands over.
     pub(crate) rollout: Option<Rollout>,
     /// Set once the pod is deleted: whether its shutdown has ended.
@@ -72,7 +72,7 @@ impl Pod {
             }),
             sidecar: None,
             skips: None,
-            extensions: Extensions::default(),
+            document: Document::default(),
             rollout: None,
             shutdown: None,
             heartbeat: None,
@@ -157,11 +157,11 @@ impl Pod {
     pub(crate) fn start_sidecar(
         &mut self,
         secret: &Skips,
-        extensions: &Extensions,
+        document: &Document,
         rollout: &Rollout,
     ) -> Vec<Task> {
         if self.skips.is_none() {
-            self.extensions = extensions.clone();
+            self.document = document.clone();
         }
         let process = &self.application.process;
         let _entered = self.span.clone().entered();
@@ -193,7 +193,7 @@ impl Pod {
         match started {
             Ok((sidecar, tasks)) => {
                 let mut tasks = Vec::from(tasks);
-                sidecar.set_extensions(&self.extensions);
+                sidecar.set_document(&self.document);
                 if hands_over && !process.world.lock().scenario.are_handovers_off {
                     sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
                 }

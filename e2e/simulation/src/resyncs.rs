@@ -51,7 +51,7 @@ pub(crate) fn request(cluster: &mut Cluster, is_releasing: bool) -> bool {
     let candidates: Vec<_> = serving.filter_map(|pod| request_for(pod, with_release)).collect();
     let Some(chosen) = cluster.world.lock().rng.choice(candidates) else { return false };
     // A pod that has not seen the withdrawal would take this for the request that has failed.
-    if !cluster.pods.iter().all(|pod| pod.name() != chosen.pod || pod.extensions == cluster.extensions) {
+    if !cluster.pods.iter().all(|pod| pod.name() != chosen.pod || pod.document == cluster.document) {
         return true;
     }
     tracing::info!("the administrator requests the resync {chosen}");
@@ -60,7 +60,7 @@ pub(crate) fn request(cluster: &mut Cluster, is_releasing: bool) -> bool {
 }
 
 fn last_request(cluster: &Cluster) -> Option<&Resync> {
-    cluster.extensions.state_sharing.get(CLASSES[ROLLING])?.resync.as_ref()
+    cluster.document.state_sharing.get(CLASSES[ROLLING])?.resync.as_ref()
 }
 
 /// The pod that still has the state which the last request names.
@@ -100,7 +100,7 @@ fn request_for(pod: &Pod, with_release: bool) -> Option<Resync> {
 
 /// The class's entry in the engine's Secret.
 pub(crate) fn configure(cluster: &mut Cluster) -> &mut StateSharing {
-    let sharing = cluster.extensions.state_sharing.entry(CLASSES[ROLLING].into()).or_default();
+    let sharing = cluster.document.state_sharing.entry(CLASSES[ROLLING].into()).or_default();
     sharing.first_start = cluster.world.lock().scenario.shares_first_start;
     sharing.timeout_ms = 30_000;
     sharing

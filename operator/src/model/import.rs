@@ -6,17 +6,17 @@ use decree_wire::position::Position;
 use kube::ResourceExt;
 
 use crate::model::conditions::Problem;
-use crate::model::extensions;
+use crate::model::sidecar_config::options;
 
 /// The position at which the engine's own log starts, or `None` until `spec.import.firstPosition` is set. Agents add it
 /// to a topic's offsets, and it is the base of a group's first epoch.
 pub(crate) fn first_position(spec: &DecisionEngineSpec) -> Option<Position> {
-    extensions::import(spec).map_or(Some(Position(0)), |import| import.first_position)
+    options::import(spec).map_or(Some(Position(0)), |import| import.first_position)
 }
 
 /// Says what an engine waits for until its import is complete.
 pub(crate) fn pending_message(engine: &DecisionEngine) -> String {
-    match extensions::import(&engine.spec).and_then(|import| import.s3) {
+    match options::import(&engine.spec).and_then(|import| import.s3) {
         Some(object) => format!("The engine accepts no writes until it has imported {}.", object.location()),
         None => format!(
             "The engine accepts no writes until its import is complete. If none is running, run: decree import {} -n \

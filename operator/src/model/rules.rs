@@ -4,9 +4,9 @@
 use decree_crds::engine::agents::{self, Agent, Replicate};
 use decree_crds::engine::enrich;
 use decree_wire::document::Rule;
+use decree_wire::document::capture::{CaptureSettings, Exception, RuleExceptions};
 use decree_wire::document::enrich::{Enrichment, Generate};
 use decree_wire::document::jwt::Jwt;
-use decree_wire::document::proxy_extensions::{Exception, ProxyExtensions, RuleExceptions};
 use decree_wire::pattern::plain_prefix;
 
 use crate::model::feature_files::Server;
@@ -27,11 +27,11 @@ pub(super) fn prefix(rule: &agents::Rule) -> String {
 }
 
 /// The class's entry in the configuration's `proxies`.
-pub(super) fn class_extensions(agent: &Agent) -> ProxyExtensions {
-    let mut extensions = agent.replicate.as_ref().map(proxy_extensions).unwrap_or_default();
-    extensions.enrich = agent.apply.iter().flat_map(|apply| &apply.enrich).map(enrichment).collect();
-    extensions.jwt = jwt(agent);
-    extensions
+pub(super) fn capture_settings(agent: &Agent) -> CaptureSettings {
+    let mut settings = agent.replicate.as_ref().map(proxy_settings).unwrap_or_default();
+    settings.enrich = agent.apply.iter().flat_map(|apply| &apply.enrich).map(enrichment).collect();
+    settings.jwt = jwt(agent);
+    settings
 }
 
 fn jwt(agent: &Agent) -> Option<Jwt> {
@@ -48,18 +48,18 @@ fn jwt(agent: &Agent) -> Option<Jwt> {
 }
 
 /// `storeHeaders`, `rules[].except` and `rules[].enrich`.
-pub(super) fn proxy_extensions(replicate: &Replicate) -> ProxyExtensions {
-    let mut extensions = ProxyExtensions::default();
-    extensions.store_headers.clone_from(&replicate.store_headers);
+pub(super) fn proxy_settings(replicate: &Replicate) -> CaptureSettings {
+    let mut settings = CaptureSettings::default();
+    settings.store_headers.clone_from(&replicate.store_headers);
     if replicate.rules.iter().any(|rule| !rule.except.is_empty() || !rule.enrich.is_empty()) {
         let extended = |source: &agents::Rule| {
             let mut listed = RuleExceptions::new(rule(source), source.except.iter().map(exception).collect());
             listed.enrich = source.enrich.iter().map(enrichment).collect();
             listed
         };
-        extensions.rules = replicate.rules.iter().map(extended).collect();
+        settings.rules = replicate.rules.iter().map(extended).collect();
     }
-    extensions
+    settings
 }
 
 fn exception(source: &agents::Exception) -> Exception {

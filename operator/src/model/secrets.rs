@@ -105,7 +105,7 @@ mod tests {
         let import = json!({"firstPosition": 9, "azure": blob});
         let object = engine(json!({"consensusGroup": {"name": "g"}, "import": import}));
         validate(&object).unwrap();
-        let blob = crate::model::extensions::render(&object).import.unwrap().s3.unwrap();
+        let blob = crate::model::sidecar_config::options::render(&object).import.unwrap().s3.unwrap();
         assert_eq!(blob.location(), "az://shop/c/a/b");
         let files = resolve(&object, &secret(&[("AZURE_STORAGE_ACCOUNT_KEY", "a2V5")])).files;
         assert!(files.contains_key(&blob.access_key.unwrap()));

@@ -1,14 +1,13 @@
 //! Renders the sidecar configuration.
 
+pub mod options;
+
 use std::time::Duration;
 
+use decree_crds::DecisionEngine;
+use decree_wire::OLDEST_WRITTEN_LEVEL;
 use decree_wire::document::group::Group;
-use decree_wire::document::skips::Skips;
-use decree_wire::document::{
-    AUTHORIZE_LEVEL, Class, ClientCertificate, Document, Kafka, LEVEL, OAuth, PULSAR_LEVEL, Pulsar, Sasl,
-    Tls, file,
-};
-use decree_wire::settings::CLOUDS_LEVEL;
+use decree_wire::document::{Class, ClientCertificate, Document, Kafka, OAuth, Pulsar, Sasl, Tls, file};
 
 use crate::model::spec::{self, Backend, Engine};
 
@@ -21,9 +20,10 @@ pub enum Log {
     Group(Box<Group>),
 }
 
-/// Renders an engine's sidecar configuration, without skipped commands.
+/// Renders the sidecar configuration of `object`, whose validated spec is `engine`. The caller adds what depends on the
+/// engine's state, such as skipped commands, wanted revisions and requests for a resync.
 #[must_use]
-pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
+pub fn render(object: &DecisionEngine, engine: &Engine, cluster: &str, log: Log) -> Document {
     let Engine {
         name,
         uid: _,
@@ -43,15 +43,12 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         Log::Topic(id) => (id, None),
         Log::Group(group) => (None, Some(*group)),
     };
-    let authorizes = classes.iter().any(|class| class.proxy.authorize.is_some());
-    let (pulsar, level) = match order {
-        Backend::Pulsar(settings) => (Some(pulsar(settings, topic_id.clone())), PULSAR_LEVEL),
-        Backend::Kafka(_) | Backend::Group(_) => (None, if authorizes { AUTHORIZE_LEVEL } else { LEVEL }),
+    let pulsar = match order {
+        Backend::Pulsar(settings) => Some(pulsar(settings, topic_id.clone())),
+        Backend::Kafka(_) | Backend::Group(_) => None,
     };
-    let oauth = engine.kafka().and_then(|kafka| kafka.access.oauth.as_ref());
-    let uses_iam = oauth.is_some_and(|oauth| decree_kafka::OAuth::aws_region(&oauth.token_url).is_some());
     Document {
-        level: if uses_iam { CLOUDS_LEVEL } else { level },
+        level: OLDEST_WRITTEN_LEVEL,
         engine: name.clone(),
         cluster: cluster.to_owned(),
         kafka: engine.kafka().map(|kafka| topics(kafka, topic_id, group.is_none())),
@@ -59,8 +56,8 @@ pub fn render(engine: &Engine, cluster: &str, log: Log) -> Document {
         group,
         classes: classes.iter().map(class).collect(),
         heartbeat_ms: milliseconds(*heartbeat),
-        skips: Skips::default(),
         features: features.clone(),
+        ..options::render(object)
     }
 }
 

@@ -258,7 +258,7 @@ mod tests {
         ] {
             let mut object = example();
             object.metadata.annotations = Some([(labels::EVENT_REQUEST.into(), annotation.into())].into());
-            let rendered = crate::model::extensions::render(&object);
+            let rendered = crate::model::sidecar_config::options::render(&object);
             assert_eq!(rendered.webhooks["pay"].request.is_some(), is_rendered, "{annotation}");
             let message = message(&object, report);
             assert!(why.map_or(message.is_empty(), |why| message.contains(why)), "{annotation}: {message}");

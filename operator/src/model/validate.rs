@@ -282,7 +282,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::model::{extensions, feature_files};
+    use crate::model::{feature_files, sidecar_config::options};
 
     fn object(spec: &str) -> DecisionEngine {
         let spec: serde_json::Value = serde_yaml::from_str(spec).unwrap();
@@ -348,7 +348,7 @@ subscriptions:
         assert_eq!(stored("b"), json!({"teach": {"types": ["learned"], "class": "a", "path": "/model"}}));
 
         let file = "subscription-pay-signing-secret";
-        let webhooks = extensions::render(&object).webhooks;
+        let webhooks = options::render(&object).webhooks;
         assert_eq!(
             json!(webhooks),
             json!({"pay": {"upstream": "bank", "path": "/hook", "signingSecret": file}})

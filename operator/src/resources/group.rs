@@ -61,7 +61,12 @@ mod tests {
         engine.order = Backend::Group("policy".into());
         let spec = ConsensusGroupSpec::default();
         let group = group("policy", &spec, None, "decree-webhook.decree.svc:443", Some("PEM".into()));
-        let written = render(&engine, "cluster", Log::Group(Box::new(group)));
+        let written = render(
+            &decree_crds::DecisionEngine::new("e", Default::default()),
+            &engine,
+            "cluster",
+            Log::Group(Box::new(group)),
+        );
         let read = Document::read(&serde_json::to_vec(&written).unwrap()).unwrap();
         assert_eq!(read, written);
         assert!(read.kafka.is_none());

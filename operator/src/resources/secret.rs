@@ -4,7 +4,6 @@
 //! valid configuration, so an operator outage delays changes but does not stop ordering.
 
 use decree_crds::labels;
-use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::{Document, FILE};
 use k8s_openapi::ByteString;
@@ -21,17 +20,7 @@ use crate::model::spec::Engine;
 /// # Errors
 /// Fails if the configuration cannot be serialized.
 pub fn secret(engine: &Engine, document: &Document, files: &Data) -> Result<Secret, serde_json::Error> {
-    secret_with_extensions(engine, document, &Extensions::default(), files)
-}
-
-/// Like [`secret`], with the configuration's extensions.
-pub(crate) fn secret_with_extensions(
-    engine: &Engine,
-    document: &Document,
-    extensions: &Extensions,
-    files: &Data,
-) -> Result<Secret, serde_json::Error> {
-    let document = (FILE.to_owned(), ByteString(extensions.encode_with(document)?));
+    let document = (FILE.to_owned(), ByteString(serde_json::to_vec(document)?));
     let files = files.iter().map(|(name, bytes)| (name.clone(), ByteString(bytes.clone())));
     Ok(Secret {
         metadata: metadata(engine, &labels::config_secret(&engine.name.name)),
@@ -78,7 +67,12 @@ mod tests {
     #[test]
     fn the_configuration_round_trips_with_and_without_a_topic_id() {
         for id in [None, Some("abc")] {
-            let written = render(&example(), "cluster", Log::Topic(id.map(str::to_owned)));
+            let written = render(
+                &decree_crds::DecisionEngine::new("e", Default::default()),
+                &example(),
+                "cluster",
+                Log::Topic(id.map(str::to_owned)),
+            );
             let secret = secret(&example(), &written, &Data::new()).unwrap();
             assert_eq!(secret.metadata.name.as_deref(), Some("decree-policy"));
             let read = Document::read(&secret.data.unwrap()[FILE].0).unwrap();

@@ -1,6 +1,6 @@
 //! Settings that have both a field and an older spelling.
 
-use decree_operator::model::{extensions, validate};
+use decree_operator::model::{sidecar_config::options, validate};
 use serde_json::{Value, json};
 
 const VOLUME: &str = "snapshot: {volume: {name: data}}";
@@ -22,7 +22,7 @@ fn render(annotations: &str, class: &str, app: &str, replicate: &str) -> Result<
     ))
     .unwrap();
     validate::validate(&engine).map_err(|problem| problem.message)?;
-    Ok(json!(extensions::render(&engine)))
+    Ok(json!(options::render(&engine)))
 }
 
 #[test]

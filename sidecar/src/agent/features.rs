@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use decree_wire::direct_call::DirectCall;
 use decree_wire::document::Document;
-use decree_wire::document::extensions::Extensions;
-use decree_wire::document::extensions::Overload;
-use decree_wire::document::proxy_extensions::ProxyExtensions;
+use decree_wire::document::capture::CaptureSettings;
+use decree_wire::document::overload::Overload;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::subscription::SubscriptionReport;
 use parking_lot::Mutex;
@@ -20,8 +19,8 @@ use crate::app::http::live::LiveResponses;
 use crate::backup::import::Import;
 use crate::config::Pod;
 use crate::config::api_access::ApiAccess;
-use crate::config::credentials::{FeatureCredentials, LoadedJwt};
-use crate::config::watcher::LoadedExtensions;
+use crate::config::credentials::{Credentials, FeatureCredentials, LoadedJwt};
+use crate::config::watcher::ConfigUpdates;
 use crate::features::calls::Calls;
 use crate::features::counters::{self, Crdts};
 use crate::features::events::Events;
@@ -40,7 +39,7 @@ use crate::telemetry::trace::{self, Environment, Tracing};
 use crate::upstream::Upstreams;
 
 /// Each feature is off, and has no thread, connection or file, until it is configured.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Features {
     pub(crate) crdts: Crdts,
     pub(crate) events: Events,
@@ -64,38 +63,63 @@ pub(crate) struct Features {
     pub(crate) peer_lag: Mutex<PeerLag>,
     pub(crate) withdrawal: Mutex<Withdrawal>,
     pub(crate) live_responses: LiveResponses,
-    extensions: OnceLock<watch::Receiver<LoadedExtensions>>,
+    config: ConfigUpdates,
 }
 
 impl Features {
-    /// Sets where [`Self::extensions`] come from. Only the first call has an effect.
-    pub(crate) fn watch_extensions(&self, updates: watch::Receiver<LoadedExtensions>) {
-        self.extensions.get_or_init(|| updates);
+    pub(super) fn new(config: ConfigUpdates) -> Self {
+        Self {
+            crdts: Crdts::default(),
+            events: Events::default(),
+            subscriptions: Subscriptions::default(),
+            upstreams: Upstreams::default(),
+            webhooks: Webhooks::default(),
+            calls: OnceLock::default(),
+            import: OnceLock::default(),
+            direct_calls: OnceLock::default(),
+            write_gate: WriteGate::default(),
+            tracing: Tracing::default(),
+            quota: RateLimit::default(),
+            overload: watch::Sender::default(),
+            scale: Scale::default(),
+            snapshots: Snapshots::default(),
+            handover: HandoverSlot::default(),
+            traffic: Traffic::default(),
+            peer_lag: Mutex::default(),
+            withdrawal: Mutex::default(),
+            live_responses: LiveResponses::default(),
+            config,
+        }
     }
 
-    pub(crate) fn extensions(&self) -> LoadedExtensions {
-        self.extensions.get().map(|updates| updates.borrow().clone()).unwrap_or_default()
+    /// The latest valid configuration, or an empty one.
+    pub(crate) fn document(&self) -> Arc<Document> {
+        self.config.borrow().current.clone().unwrap_or_default()
     }
 
-    pub(crate) fn proxy_extensions(&self) -> Arc<ProxyExtensions> {
-        self.extensions.get().map(|updates| Arc::clone(&updates.borrow().proxy)).unwrap_or_default()
+    pub(crate) fn credentials(&self) -> Arc<Credentials> {
+        Arc::clone(&self.config.borrow().credentials)
+    }
+
+    pub(crate) fn capture_settings(&self) -> Arc<CaptureSettings> {
+        Arc::clone(&self.config.borrow().credentials.capture)
     }
 
     pub(crate) fn reads_own_writes(&self) -> bool {
-        self.extensions.get().is_some_and(|updates| updates.borrow().proxy.read_your_writes)
+        self.config.borrow().credentials.capture.read_your_writes
     }
 
     /// `None` unless the local API is restricted.
     pub(crate) fn api_access(&self) -> Option<ApiAccess> {
-        self.extensions.get()?.borrow().api_access
+        self.config.borrow().credentials.api_access
     }
 
     pub(crate) fn jwt(&self) -> Option<Arc<LoadedJwt>> {
-        self.extensions.get()?.borrow().jwt.clone()
+        self.config.borrow().credentials.jwt.clone()
     }
 
     pub(crate) fn is_backtest(&self) -> bool {
-        self.extensions.get().is_some_and(|updates| updates.borrow().extensions.backtest.is_some())
+        self.document().backtest.is_some()
     }
 
     /// Whether any class has a subscription whose events may leave.
@@ -119,37 +143,30 @@ impl Features {
 
     /// The addresses that the commands of `class` have called directly, and that its settings do not accept.
     pub(crate) fn direct_calls(&self, class: &str, replica: &Handle) -> Vec<DirectCall> {
-        let Some((calls, updates)) = self.direct_calls.get().zip(self.extensions.get()) else {
-            return Vec::new();
-        };
-        let accepted = updates.borrow().extensions.allow_direct.get(class).cloned().unwrap_or_default();
+        let Some(calls) = self.direct_calls.get() else { return Vec::new() };
+        let accepted = self.document().allow_direct.get(class).cloned().unwrap_or_default();
         let upstreams = self.upstreams.base_urls();
         calls.current(&direct_calls::Settings { accepted, upstreams, routes: replica.log().routes() })
     }
 
     pub(crate) fn max_lag(&self) -> Option<Duration> {
-        self.extensions.get()?.borrow().extensions.max_lag_ms.filter(|ms| *ms > 0).map(Duration::from_millis)
+        self.document().max_lag_ms.filter(|ms| *ms > 0).map(Duration::from_millis)
     }
 
     /// Applies a configuration. A feature whose settings are unchanged keeps its state.
     pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
         let features = &document.features;
-        self.write_gate.set_closed(self.extensions().extensions.read_only);
+        self.write_gate.set_closed(document.read_only);
         // Before the import, which makes the imported entries readable.
-        self.handover.configure(&self.extensions());
+        self.handover.configure(document);
         if let Some(import) = self.import.get() {
-            import.configure(self.extensions().import);
+            import.configure(credentials.import.clone());
         }
         self.quota.configure(features.quota.unwrap_or_default());
-        self.overload.send_replace(self.extensions().extensions.overload);
+        self.overload.send_replace(document.overload);
         self.configure_snapshots(pod, document, credentials);
-        self.upstreams.configure(
-            &features.upstreams,
-            &credentials.upstream_tls,
-            self.extensions(),
-            &self.scale,
-        );
-        self.webhooks.configure(self.extensions());
+        self.upstreams.configure(document, credentials, &self.scale);
+        self.webhooks.configure(document, credentials);
         self.crdts.configure(features.conflict_free.clone().map(|configured| counters::Settings {
             engine: document.engine.clone(),
             configured,
@@ -191,19 +208,19 @@ impl Features {
             configured,
             access_key: credentials.s3_key.clone(),
             tls: credentials.s3_tls.clone(),
-            previous: self.extensions().previous_buckets,
-            max_replay: self.extensions().extensions.max_replay_ms.map(Duration::from_millis),
-            retention: self.extensions().extensions.retain_ms.map(Retention::from_millis),
-            first_position: self.extensions().import.first_position.unwrap_or_default(),
-            pinning: pinning(&self.extensions().extensions, &class.name),
+            previous: credentials.previous_buckets.clone(),
+            max_replay: document.max_replay_ms.map(Duration::from_millis),
+            retention: document.retain_ms.map(Retention::from_millis),
+            first_position: credentials.import.first_position.unwrap_or_default(),
+            pinning: pinning(document, &class.name),
         }));
-        self.snapshots.set_skips(&document.skips, &self.extensions().extensions.unaffected_by_skips);
+        self.snapshots.set_skips(&document.skips, &document.unaffected_by_skips);
     }
 }
 
-fn pinning(extensions: &Extensions, class: &str) -> Option<Pinning> {
-    let is_allowed = extensions.pin_sqlite.iter().any(|pinned| pinned == class);
-    is_allowed.then_some(if extensions.pins_any_size { Pinning::ALWAYS } else { Pinning::LARGE })
+fn pinning(document: &Document, class: &str) -> Option<Pinning> {
+    let is_allowed = document.pin_sqlite.iter().any(|pinned| pinned == class);
+    is_allowed.then_some(if document.pins_any_size { Pinning::ALWAYS } else { Pinning::LARGE })
 }
 
 /// The OpenTelemetry resource attributes that identify this agent.

@@ -255,7 +255,7 @@ pub fn status(agent: &Agent) -> Status {
         unchecked_credentials: agent
             .features()
             .traffic
-            .unchecked_credentials(&agent.features().proxy_extensions()),
+            .unchecked_credentials(&agent.features().capture_settings()),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use decree_wire::document::Rule;
-use decree_wire::document::proxy_extensions::ProxyExtensions;
+use decree_wire::document::capture::CaptureSettings;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::shown::truncate;
 use http::{Method, StatusCode};
@@ -102,7 +102,7 @@ impl Traffic {
         path: &str,
         status: StatusCode,
         dropped: &[String],
-        settings: &ProxyExtensions,
+        settings: &CaptureSettings,
     ) {
         self.denial(settings).get_or_insert_with(|| {
             let names = dropped.join(", ");
@@ -121,7 +121,7 @@ impl Traffic {
     }
 
     /// The warning about dropped credentials, given the current settings.
-    pub(crate) fn credentials_trouble(&self, settings: &ProxyExtensions) -> Option<Trouble> {
+    pub(crate) fn credentials_trouble(&self, settings: &CaptureSettings) -> Option<Trouble> {
         let denial = self.denial(settings);
         denial
             .as_ref()
@@ -148,12 +148,12 @@ impl Traffic {
     }
 
     /// Those of the recorded headers that the current settings do not store.
-    pub(crate) fn unchecked_credentials(&self, settings: &ProxyExtensions) -> Vec<String> {
+    pub(crate) fn unchecked_credentials(&self, settings: &CaptureSettings) -> Vec<String> {
         self.unchecked.lock().iter().filter(|name| !settings.stores(name)).cloned().collect()
     }
 
     /// Locks the denial, and forgets it if one of its headers is now stored.
-    fn denial(&self, settings: &ProxyExtensions) -> MutexGuard<'_, Option<Denial>> {
+    fn denial(&self, settings: &CaptureSettings) -> MutexGuard<'_, Option<Denial>> {
         let mut denial = self.denial.lock();
         denial.take_if(|denial| denial.dropped.iter().any(|name| settings.stores(name)));
         denial
@@ -199,8 +199,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn dropped_credentials_are_reported_once_until_they_are_stored() {
         let traffic = Traffic::default();
-        let mut settings = ProxyExtensions::default();
-        let deny = |path, header: &str, settings: &ProxyExtensions| {
+        let mut settings = CaptureSettings::default();
+        let deny = |path, header: &str, settings: &CaptureSettings| {
             traffic.denied_without_credentials(
                 &Method::POST,
                 path,

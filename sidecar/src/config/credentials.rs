@@ -2,15 +2,19 @@
 //! certificates, delivery headers and those of the optional features.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use decree_kafka::{ClientCertificate, Connection, Mechanism, OAuth, Sasl, Tls};
-use decree_wire::document::features::Features;
+use decree_wire::document::capture::CaptureSettings;
 use decree_wire::document::group::IdentityFiles;
 use decree_wire::document::jwt::Jwt;
 use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use super::api_access::ApiAccess;
+use super::import;
+use super::signing_key::SigningKeys;
 use crate::backend::raft::peers::identity::Material;
 use crate::backend::raft::peers::issuance::Issuer;
 use crate::snapshot::settings::Bucket;
@@ -20,7 +24,7 @@ mod features;
 pub use features::FeatureCredentials;
 
 /// The loaded credentials. They are never logged.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Credentials {
     /// TLS settings for Kafka: the CA and an optional client certificate.
     pub tls: Option<Tls>,
@@ -38,6 +42,12 @@ pub struct Credentials {
     pub authorize_tls: Tls,
     /// Credentials for Redis, upstreams, the trace collector and S3.
     pub features: FeatureCredentials,
+    /// This class's entry in [`Document::proxies`], shared with the requests that use it.
+    pub(crate) capture: Arc<CaptureSettings>,
+    /// [`CaptureSettings::jwt`] of this class.
+    pub(crate) jwt: Option<Arc<LoadedJwt>>,
+    /// [`Document::local_api`] for this class, with its token.
+    pub(crate) api_access: Option<ApiAccess>,
 }
 
 /// A class's `authorize.jwt`, with the certificates for its issuer.
@@ -114,14 +124,33 @@ pub fn load<'a>(
     };
     let authorize = document.class(class).and_then(|class| class.proxy.authorize.as_ref()?.tls.as_ref());
     let authorize_tls = authorize.map(|files| load_tls(files, &text)).transpose()?.unwrap_or_default();
-    let features = load_features(&document.features, &text)?;
-    Ok(Credentials { tls, sasl, pulsar, identity, issuer, deliver_headers, authorize_tls, features })
+    let features = load_features(document, &text)?;
+    let class = document.class(class).map(|class| class.name.as_str());
+    let capture = Arc::new(class.and_then(|class| document.proxies.get(class)).cloned().unwrap_or_default());
+    let jwt = capture.jwt.as_ref().map(|jwt| load_jwt(jwt, &text)).transpose()?.map(Arc::new);
+    let api_access = document.local_api.as_ref().map(|api| {
+        let token = api.token.as_ref().and_then(|file| read_sibling(file.as_str()));
+        ApiAccess::new(api, class, token)
+    });
+    Ok(Credentials {
+        tls,
+        sasl,
+        pulsar,
+        identity,
+        issuer,
+        deliver_headers,
+        authorize_tls,
+        features,
+        capture,
+        jwt,
+        api_access,
+    })
 }
 
 /// Reads a referenced file as text.
 type ReadText<'a> = &'a dyn Fn(&String) -> Result<String, Error>;
 
-pub(super) fn text_of<'a>(
+fn text_of<'a>(
     read_sibling: &impl Fn(&str) -> Option<&'a [u8]>,
 ) -> impl Fn(&String) -> Result<String, Error> + Copy {
     move |name| {
@@ -131,7 +160,7 @@ pub(super) fn text_of<'a>(
     }
 }
 
-pub(super) fn load_access_key(name: &String, text: ReadText<'_>) -> Result<AccessKey, Error> {
+fn load_access_key(name: &String, text: ReadText<'_>) -> Result<AccessKey, Error> {
     let invalid = |_| Error::Invalid(name.clone(), "expected a JSON object with id and secret".into());
     serde_json::from_str(&text(name)?).map_err(invalid)
 }
@@ -142,7 +171,7 @@ pub(super) fn load_bucket(s3: &S3, text: ReadText<'_>) -> Result<Bucket, Error> 
     Ok(Bucket { s3: s3.clone(), access_key: access_key.transpose()?, tls })
 }
 
-pub(super) fn load_jwt(settings: &Jwt, text: ReadText<'_>) -> Result<LoadedJwt, Error> {
+fn load_jwt(settings: &Jwt, text: ReadText<'_>) -> Result<LoadedJwt, Error> {
     let tls = settings.tls.as_ref().map(|files| load_tls(files, text)).transpose()?.unwrap_or_default();
     Ok(LoadedJwt { settings: settings.clone(), tls })
 }
@@ -169,7 +198,8 @@ fn load_sasl(files: &document::Sasl, text: ReadText<'_>) -> Result<Sasl, Error> 
     Ok(Sasl { mechanism, username, password, oauth: oauth.transpose()? })
 }
 
-fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCredentials, Error> {
+fn load_features(document: &Document, text: ReadText<'_>) -> Result<FeatureCredentials, Error> {
+    let features = &document.features;
     let tls =
         |files: &Option<document::Tls>| files.as_ref().map_or(Ok(Tls::default()), |f| load_tls(f, text));
     let login = |name: &String| {
@@ -198,10 +228,31 @@ fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCrede
         loaded.s3_key = access_key;
         loaded.s3_tls = tls;
     }
+    for bucket in &document.previous_buckets {
+        loaded.previous_buckets.push(load_bucket(bucket, text)?);
+    }
+    for (upstream, file) in &document.upstream_headers {
+        loaded.upstream_headers.insert(upstream.clone(), headers(file, &text(file)?)?);
+    }
+    for (upstream, egress) in &document.upstream_egress {
+        if let Some(file) = egress.access_key() {
+            loaded.upstream_keys.insert(upstream.clone(), load_access_key(file, text)?);
+        }
+    }
+    let signing_keys = document.webhooks.iter().filter_map(|(name, webhook)| {
+        Some((name.clone(), SigningKeys::parse(&text(webhook.signing_secret.as_ref()?).ok()?)?))
+    });
+    loaded.signing_keys = signing_keys.collect();
+    let export = document.import.as_ref().and_then(|import| import.s3.as_ref());
+    loaded.import = import::Settings {
+        first_position: document.first_position(),
+        object: export.map(|s3| load_bucket(s3, text)).transpose()?,
+        accepted_replay: document.accept_replay,
+    };
     Ok(loaded)
 }
 
-pub(super) fn headers(file: &str, text: &str) -> Result<HeaderMap, Error> {
+fn headers(file: &str, text: &str) -> Result<HeaderMap, Error> {
     let invalid = |why: String| Error::Invalid(file.to_owned(), why);
     let values: BTreeMap<String, String> =
         serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;

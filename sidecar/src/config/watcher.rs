@@ -1,23 +1,14 @@
 //! Watches the sidecar configuration, reloads it on change and keeps the last valid version.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::document::extensions::Extensions;
-use decree_wire::document::proxy_extensions::ProxyExtensions;
-use decree_wire::document::snapshots::AccessKey;
 use decree_wire::document::{self, Document};
-use http::HeaderMap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::api_access::ApiAccess;
-use super::credentials::{self, Credentials, LoadedJwt};
-use super::import;
-use super::signing_key::SigningKeys;
-use crate::snapshot::settings::Bucket;
+use super::credentials::{self, Credentials};
 
 /// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are
 /// unreliable.
@@ -34,28 +25,6 @@ pub struct State {
     pub credentials: Arc<Credentials>,
     /// Why the file on disk was rejected, if it was.
     pub trouble: Option<String>,
-}
-
-/// The part of the configuration that [`State`] has no fields for. It does not change while that is borrowed.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LoadedExtensions {
-    pub(crate) extensions: Extensions,
-    /// [`Extensions::previous_buckets`], with their credentials.
-    pub(crate) previous_buckets: Vec<Bucket>,
-    /// The content of [`Extensions::upstream_headers`].
-    pub(crate) upstream_headers: BTreeMap<String, HeaderMap>,
-    /// The access keys that [`Extensions::upstream_egress`] names.
-    pub(crate) upstream_keys: BTreeMap<String, AccessKey>,
-    /// The valid secrets of [`Extensions::webhooks`], by subscription. An invalid one stalls only its subscription.
-    pub(crate) signing_keys: BTreeMap<String, SigningKeys>,
-    /// [`Extensions::import`], with its credentials.
-    pub(crate) import: import::Settings,
-    /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
-    pub(crate) proxy: Arc<ProxyExtensions>,
-    /// [`ProxyExtensions::jwt`] of this class.
-    pub(crate) jwt: Option<Arc<LoadedJwt>>,
-    /// [`Extensions::local_api`] for this class, with its token.
-    pub(crate) api_access: Option<ApiAccess>,
 }
 
 /// Receives configuration updates.
@@ -81,7 +50,6 @@ pub struct Watch {
     class: Option<String>,
     last_read: Option<Result<Files, String>>,
     sender: watch::Sender<State>,
-    extensions: watch::Sender<LoadedExtensions>,
 }
 
 impl Watch {
@@ -90,13 +58,9 @@ impl Watch {
     #[must_use]
     pub fn new(path: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
         let (sender, config_updates) = watch::channel(State::default());
-        let mut watch = Self { path, class, last_read: None, sender, extensions: watch::Sender::default() };
+        let mut watch = Self { path, class, last_read: None, sender };
         watch.reload();
         (watch, config_updates)
-    }
-
-    pub(crate) fn extensions(&self) -> watch::Receiver<LoadedExtensions> {
-        self.extensions.subscribe()
     }
 
     /// Polls until `stop` is canceled.
@@ -120,14 +84,11 @@ impl Watch {
             Err(error) => Err(error.clone()),
         };
         match parsed {
-            Ok((document, credentials, extensions)) => {
+            Ok((document, credentials)) => {
                 tracing::info!(engine = %document.engine, "loaded the sidecar configuration");
                 let current = Some(Arc::new(document));
                 let credentials = Arc::new(credentials);
-                self.sender.send_modify(|state| {
-                    self.extensions.send_replace(extensions);
-                    *state = State { current, credentials, trouble: None };
-                });
+                self.sender.send_replace(State { current, credentials, trouble: None });
             }
             Err(trouble) => {
                 tracing::warn!(%trouble, "cannot load the sidecar configuration; keeping any previous one");
@@ -142,7 +103,7 @@ impl Watch {
 /// file.
 type Files = Vec<(String, Option<Vec<u8>>)>;
 
-fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, LoadedExtensions), Error> {
+fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials), Error> {
     let bytes = files.first().and_then(|(_, bytes)| bytes.as_deref()).unwrap_or_default();
     let document = Document::read(bytes)?;
     let read_sibling = |name: &str| {
@@ -150,53 +111,7 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
         file.and_then(|(_, bytes)| bytes.as_deref())
     };
     let credentials = credentials::load(&document, class, read_sibling)?;
-    let extensions = Extensions::read(bytes)?;
-    let text = credentials::text_of(&read_sibling);
-    let previous_buckets = extensions.previous_buckets.iter().map(|s3| credentials::load_bucket(s3, &text));
-    let previous_buckets = previous_buckets.collect::<Result<_, _>>()?;
-    let mut upstream_headers = BTreeMap::new();
-    for (upstream, file) in &extensions.upstream_headers {
-        upstream_headers.insert(upstream.clone(), credentials::headers(file, &text(file)?)?);
-    }
-    let mut upstream_keys = BTreeMap::new();
-    for (upstream, egress) in &extensions.upstream_egress {
-        if let Some(file) = egress.access_key() {
-            upstream_keys.insert(upstream.clone(), credentials::load_access_key(file, &text)?);
-        }
-    }
-    let signing_keys = extensions.webhooks.iter().filter_map(|(name, webhook)| {
-        Some((name.clone(), SigningKeys::parse(&text(webhook.signing_secret.as_ref()?).ok()?)?))
-    });
-    let signing_keys = signing_keys.collect();
-    let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
-    let proxy = Arc::new(proxy.cloned().unwrap_or_default());
-    let jwt = proxy.jwt.as_ref().map(|jwt| credentials::load_jwt(jwt, &text)).transpose()?.map(Arc::new);
-    let api_access = extensions.local_api.as_ref().map(|api| {
-        let token = api.token.as_ref().and_then(|file| read_sibling(file.as_str()));
-        ApiAccess::new(api, document.class(class).map(|class| class.name.as_str()), token)
-    });
-    let configured = extensions.import.clone().unwrap_or_default();
-    let object = configured.s3.as_ref().map(|s3| credentials::load_bucket(s3, &text)).transpose()?;
-    let import = import::Settings {
-        first_position: configured.first_position,
-        object,
-        accepted_replay: extensions.accept_replay,
-    };
-    Ok((
-        document,
-        credentials,
-        LoadedExtensions {
-            extensions,
-            previous_buckets,
-            upstream_headers,
-            upstream_keys,
-            signing_keys,
-            import,
-            proxy,
-            jwt,
-            api_access,
-        },
-    ))
+    Ok((document, credentials))
 }
 
 fn read(path: &Path) -> Result<Files, Error> {
@@ -211,8 +126,8 @@ fn read(path: &Path) -> Result<Files, Error> {
     };
     let bytes = read_file(&file)?.ok_or_else(|| io(std::io::ErrorKind::NotFound.into()))?;
     let mut files = vec![(document::FILE.to_owned(), Some(bytes.clone()))];
-    if let (Ok(document), Ok(extensions)) = (Document::read(&bytes), Extensions::read(&bytes)) {
-        for name in document.files().chain(extensions.files()) {
+    if let Ok(document) = Document::read(&bytes) {
+        for name in document.files() {
             files.push((name.clone(), read_file(&folder.join(name))?));
         }
     }

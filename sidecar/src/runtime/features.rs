@@ -38,10 +38,10 @@ pub(super) fn open_import(
     backend: Arc<dyn Log>,
 ) -> Arc<dyn Log> {
     let features = agent.features();
-    let loaded = agent.features().extensions();
+    let latest = features.document();
     // The configuration may be newer than the last one that was applied, and no write may pass meanwhile.
-    features.write_gate.set_closed(loaded.extensions.read_only);
-    if loaded.extensions.import.is_none() {
+    features.write_gate.set_closed(latest.read_only);
+    if latest.import.is_none() {
         return backend;
     }
     let import = features.import.get_or_init(|| {
@@ -55,7 +55,7 @@ pub(super) fn open_import(
             events: features.events.clone(),
         })
     });
-    import.configure(loaded.import);
+    import.configure(features.credentials().features.import.clone());
     import.log()
 }
 

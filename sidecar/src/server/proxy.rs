@@ -255,8 +255,8 @@ impl Proxy {
         rules: &[Rule],
         settings: &Settings,
     ) -> Result<(bool, RequestBody), Problem> {
-        let extensions = self.agent.features().proxy_extensions();
-        Ok(match exceptions::check(rules, &extensions, parts) {
+        let capture_settings = self.agent.features().capture_settings();
+        Ok(match exceptions::check(rules, &capture_settings, parts) {
             Verdict::Ordered => (false, RequestBody::Unread(body)),
             Verdict::Exempt => (true, RequestBody::Unread(body)),
             Verdict::DependsOnBody(check) => {

@@ -2,9 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The level of a configuration with any [`Egress`]. An older sidecar would send direct or unsigned calls.
-pub(super) const LEVEL: u32 = 11;
-
 /// The settings of one upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

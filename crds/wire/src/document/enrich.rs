@@ -9,10 +9,6 @@ use crate::digest_ignore::is_pointer;
 use crate::json_pointer::{fold, segments};
 use crate::path::is_target;
 
-/// The [`level`](super::Document::level) of a configuration with an [`Enrichment`]. An older sidecar must reject it,
-/// because it would order the clients' own values.
-pub const LEVEL: u32 = 9;
-
 const MAX_PER_COMMAND: usize = 16;
 /// Bounds the recursion that inserts a value.
 const MAX_POINTER_SEGMENTS: usize = 32;

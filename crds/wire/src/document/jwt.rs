@@ -1,4 +1,4 @@
-//! Which JSON Web Tokens admit a replicated request. Needs [`super::ACCESS_LEVEL`].
+//! Which JSON Web Tokens admit a replicated request.
 
 use serde::{Deserialize, Serialize};
 

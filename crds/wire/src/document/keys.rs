@@ -1,7 +1,7 @@
 //! Validates a class's [`Concurrency`].
 
+use super::capture::check_header;
 use super::features::ValidationErrors;
-use super::proxy_extensions::check_header;
 use crate::attributes::{CONTENT_TYPE, TRACEPARENT, TRACESTATE};
 use crate::digest_ignore::is_pointer;
 use crate::key::{Concurrency, KeySource, MAX_CONCURRENCY};

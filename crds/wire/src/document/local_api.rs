@@ -7,7 +7,7 @@ pub const TOKEN_FILE: &str = "local-api-token";
 
 const MIN_TOKEN_LENGTH: usize = 32;
 
-/// Who may use a restricted local API. Needs [`super::ACCESS_LEVEL`].
+/// Who may use a restricted local API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

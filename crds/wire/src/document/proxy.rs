@@ -38,7 +38,7 @@ pub struct Proxy {
     /// The limit on a replicated request's body. Default: [`DEFAULT_MAX_BODY`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_body_bytes: Option<usize>,
-    /// Checks each client before its request is ordered. Needs [`super::AUTHORIZE_LEVEL`].
+    /// Checks each client before its request is ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorize: Option<Authorize>,
 }

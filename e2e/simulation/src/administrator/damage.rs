@@ -81,7 +81,7 @@ impl Administrator {
             return;
         };
         if cluster.world.lock().damage[class].has_adopted_defect()
-            && cluster.extensions.accept_replay < Some(position)
+            && cluster.document.accept_replay < Some(position)
         {
             self.record(cluster, "remedies by accepting a wrong snapshot", Position(0));
             cluster.accept_replay(position);

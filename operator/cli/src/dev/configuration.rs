@@ -11,16 +11,17 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use decree_crds::{DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::credentials::Data;
-use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::local_api;
+use decree_operator::model::sidecar_config::options;
 use decree_operator::model::sidecar_config::{self, Log};
+use decree_operator::model::snapshot_locations::StoredLocations;
 use decree_operator::model::spec::Engine;
 use decree_operator::model::spellings::compares_files;
 use decree_operator::model::validate::validate;
 use decree_wire::command::{Command, Request};
 use decree_wire::document::backtest::{Backtest, LiveCalls};
-use decree_wire::document::extensions::{Extensions, Import};
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
+use decree_wire::document::import::Import;
 use decree_wire::document::skips::Place;
 use decree_wire::document::snapshots::Source;
 use decree_wire::document::{self, Document};
@@ -53,7 +54,6 @@ const CHECKED_SNAPSHOTS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct Configuration {
     document: Document,
-    extensions: Extensions,
     /// What the run has asked of each class so far, by its name.
     requests: RefCell<BTreeMap<String, Requests>>,
     /// How the configuration differs from the manifests.
@@ -157,28 +157,26 @@ impl Configuration {
             }
         }
         let log = Log::Group(Box::new(group(spec, &engine, saved, agents)));
-        let mut document = sidecar_config::render(&engine, &saved.id, log);
+        let mut document = sidecar_config::render(&object, &engine, &saved.id, log);
         let place =
             |position: &u64| Place { log: Incarnation(saved.id.clone()), position: Position(*position) };
         document.skips.skipped = saved.skipped.iter().map(place).collect();
-        let mut extensions = extensions::render(&object);
-        extensions.stand_ins = stand_ins.into_keys().collect();
-        for rollout in extensions.rollouts.values_mut() {
+        document.stand_ins = stand_ins.into_keys().collect();
+        for rollout in document.rollouts.values_mut() {
             rollout.stores_origin = true;
         }
         for (position, classes) in &saved.unaffected {
             for class in classes {
-                extensions.unaffected_by_skips.insert(class, &place(position));
+                document.unaffected_by_skips.insert(class, &place(position));
             }
         }
         // The annotation's position is one in a cluster's log.
-        extensions.accept_replay = saved.accepted_replay.map(Position);
-        extensions.import = saved.import.as_ref().map(|saved| {
-            let mut import = Import::default();
-            import.first_position = Some(saved.first_position);
-            import
-        });
-        let notice = keep_snapshots(agents, &mut document, &mut extensions, &mut files)?;
+        document.accept_replay = saved.accepted_replay.map(Position);
+        document.import = saved
+            .import
+            .as_ref()
+            .map(|saved| Import { first_position: Some(saved.first_position), ..Import::default() });
+        let notice = keep_snapshots(agents, &mut document, &mut files)?;
         let sources = document.features.snapshots.as_ref().map(|snapshots| &snapshots.sources);
         let variables = object.spec.sidecar.env.iter();
         let mut launches = Vec::new();
@@ -207,7 +205,7 @@ impl Configuration {
                 shares_first_start: class.shares_first_start(),
                 has_state_check: class.app.state_check.is_some() || compares_files(&object, class),
                 compares_files: compares_files(&object, class),
-                file_check_ms: extensions.file_checks.get(&local.name).copied(),
+                file_check_ms: document.file_checks.get(&local.name).copied(),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
                 environment: variables
@@ -217,16 +215,13 @@ impl Configuration {
                 incoming: incoming
                     .map(|subscription| (subscription.name.clone(), subscription.to.path.clone()))
                     .collect(),
-                stores_cookies: extensions
-                    .proxies
-                    .get(&local.name)
-                    .is_some_and(|proxy| proxy.stores("cookie")),
+                stores_cookies: document.proxies.get(&local.name).is_some_and(|proxy| proxy.stores("cookie")),
                 sessions: Sessions::default(),
                 copies: local.copies.into(),
-                rollout: extensions.rollouts.get(&local.name).cloned(),
+                rollout: document.rollouts.get(&local.name).cloned(),
             });
         }
-        Ok(Self { document, extensions, requests: RefCell::default(), notice, files, launches })
+        Ok(Self { document, requests: RefCell::default(), notice, files, launches })
     }
 
     /// Makes the sidecar write its outcomes to `file`, and accept any difference from the imported history. `key` is
@@ -238,12 +233,11 @@ impl Configuration {
         live_calls: Option<LiveCalls>,
         whole_outcome: Option<Position>,
     ) {
-        self.extensions.whole_outcome = whole_outcome;
-        self.extensions.live_calls = live_calls;
+        self.document.whole_outcome = whole_outcome;
+        self.document.live_calls = live_calls;
         let backtest = |launch: &Launch| Backtest { file: file.into(), class: launch.settings.clone() };
-        self.extensions.backtest = self.launches.first().map(backtest);
-        self.extensions.accept_replay =
-            self.extensions.import.as_ref().and_then(|import| import.first_position);
+        self.document.backtest = self.launches.first().map(backtest);
+        self.document.accept_replay = self.document.import.as_ref().and_then(|import| import.first_position);
         let fixed = self.document.group.iter_mut().flat_map(|group| &mut group.fixed);
         let classes = fixed.flat_map(|fixed| fixed.settings.classes.values_mut());
         for hook in classes.filter_map(|class| class.extensions.deterministic.as_mut()) {
@@ -255,8 +249,7 @@ impl Configuration {
     pub(super) fn retain_history(&mut self) {
         if let Some(snapshots) = &mut self.document.features.snapshots {
             snapshots.keep = snapshots.keep.max(CHECKED_SNAPSHOTS);
-            self.extensions.retain_ms =
-                self.extensions.retain_ms.max(Some(CHECKED_HISTORY.as_millis() as u64));
+            self.document.retain_ms = self.document.retain_ms.max(Some(CHECKED_HISTORY.as_millis() as u64));
         }
     }
 
@@ -283,7 +276,7 @@ impl Configuration {
     /// Applies `rollout.initialState`. The leader ignores that if the log already has settings.
     pub(super) fn await_first_copies(&mut self, spec: &DecisionEngineSpec) {
         if let Some(fixed) = self.document.group.as_mut().and_then(|group| group.fixed.as_mut()) {
-            extensions::await_first_pods(spec, &mut fixed.settings);
+            options::await_first_pods(spec, &mut fixed.settings);
         }
     }
 
@@ -291,27 +284,27 @@ impl Configuration {
         let mut all = self.requests.borrow_mut();
         let requests = all.entry(launch.class.clone()).or_default();
         change(requests);
-        let mut extensions = self.extensions.clone();
-        if let Some((rollout, revision)) = extensions.rollouts.get_mut(&launch.class).zip(requests.wanted) {
+        let mut document = self.document.clone();
+        if let Some((rollout, revision)) = document.rollouts.get_mut(&launch.class).zip(requests.wanted) {
             rollout.wanted = Some(revision.to_string());
             rollout.generation = revision;
         }
-        extensions
+        document
             .state_sharing
             .extend(requests.sharing.clone().map(|sharing| (launch.class.clone(), sharing)));
         for agent in agents {
-            write(&agent.config_dir(), document::FILE, &self.for_agent(agent, extensions.clone())?)
+            write(&agent.config_dir(), document::FILE, &self.for_agent(agent, document.clone())?)
                 .with_context(|| format!("cannot write the configuration of {}", agent.name))?;
         }
         Ok(())
     }
 
-    fn for_agent(&self, agent: &Agent, mut extensions: Extensions) -> Result<serde_json::Value> {
-        extensions.order_file = agent.order_file();
+    fn for_agent(&self, agent: &Agent, mut document: Document) -> Result<serde_json::Value> {
+        document.order_file = agent.order_file();
         // Only if the other copies have no pin can its effect on a command show as a difference.
-        extensions.pins_any_size = extensions.pin_sqlite.contains(&agent.class) && agent.name.ends_with("-0");
-        extensions.restore_before = agent.restore_before.get().map(Position);
-        Ok(serde_json::from_slice(&extensions.encode_with(&self.document)?)?)
+        document.pins_any_size = document.pin_sqlite.contains(&agent.class) && agent.name.ends_with("-0");
+        document.restore_before = agent.restore_before.get().map(Position);
+        Ok(serde_json::to_value(document)?)
     }
 
     /// Replaces each agent's configuration directory.
@@ -331,7 +324,7 @@ impl Configuration {
             files.extend(
                 IDENTITY_FILES.map(String::from).into_iter().zip(authority.issue(&peer)?.map(Vec::from)),
             );
-            let whole = self.for_agent(agent, self.extensions.clone())?;
+            let whole = self.for_agent(agent, self.document.clone())?;
             files.insert(document::FILE.into(), serde_json::to_vec_pretty(&whole)?);
             remove_dir(&directory)?;
             std::fs::create_dir(&directory)?;
@@ -379,12 +372,7 @@ fn replaces_commands(source: &Source) -> bool {
 
 /// Keeps the last run's snapshots reachable, because they may have replaced the start of the log. Returns a note if
 /// that overrides the manifests.
-fn keep_snapshots(
-    agents: &[Agent],
-    document: &mut Document,
-    extensions: &mut Extensions,
-    files: &mut Data,
-) -> Result<Option<String>> {
+fn keep_snapshots(agents: &[Agent], document: &mut Document, files: &mut Data) -> Result<Option<String>> {
     let mut stored = Data::new();
     for entry in agents.iter().take(1).flat_map(|agent| agent.config_dir().read_dir()).flatten() {
         let entry = entry?;
@@ -397,7 +385,7 @@ fn keep_snapshots(
         *snapshots = stored.keep_settings(files);
     }
     let Some(current) = snapshots else { return Ok(None) };
-    extensions.previous_buckets = stored.previous_buckets(current, files);
+    document.previous_buckets = stored.previous_buckets(current, files);
     Ok(is_removed.then(|| {
         let location = current.location();
         format!("the snapshots in {location} stay in use, because the log may need them; --reset starts without them")

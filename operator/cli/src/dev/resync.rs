@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use decree_crds::DecisionEngineSpec;
-use decree_operator::model::extensions::state_sharing;
+use decree_operator::model::sidecar_config::options::state_sharing;
 use decree_wire::resync::{Resync, Resynced};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

@@ -371,7 +371,7 @@ fn read_secrets(engine: &DecisionEngine, objects: &[Object], secrets: &mut Secre
 
 #[cfg(test)]
 mod tests {
-    use decree_operator::model::extensions;
+    use decree_operator::model::sidecar_config::options;
     use decree_wire::file_state::implies_under_load;
 
     use super::{DecisionEngine, LocalSpec, Options, localize};
@@ -389,7 +389,7 @@ mod tests {
         let options = Options::of(&[flags, &["-f", file.to_str().unwrap(), "--", "app"]].concat()).unwrap();
         let mut spec = LocalSpec::of(&options, None, |_| {}).unwrap();
         spec.compare_files(true);
-        let rendered = extensions::render(&spec.engine);
+        let rendered = options::render(&spec.engine);
         let every_ms = rendered.file_checks["a"];
         (every_ms, rendered.file_checks_under_load.get("a").copied().unwrap_or(implies_under_load(every_ms)))
     }

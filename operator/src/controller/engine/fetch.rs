@@ -189,7 +189,12 @@ mod tests {
             let place = Place { log: Incarnation("one".into()), position: Position(7) };
             let withheld = released.map(|released| Withheld { place, asked: 1, released, of_itself: false });
             let skips = Skips { withheld, ..Skips::default() };
-            let document = crate::model::sidecar_config::render(&example(), "cluster", Log::Topic(None));
+            let document = crate::model::sidecar_config::render(
+                &decree_crds::DecisionEngine::new("e", Default::default()),
+                &example(),
+                "cluster",
+                Log::Topic(None),
+            );
             let secret = resources::secret::secret(&example(), &Document { skips, ..document }, &Data::new());
             needs_complete_pod_list(&object, Some(&secret.unwrap()), &[])
         };

@@ -450,7 +450,12 @@ mod tests {
         let mut group =
             resources::group::group("policy", &decree_crds::ConsensusGroupSpec::default(), None, "i:1", None);
         let named = |group: &Group| {
-            let written = render(&engine, "cluster", Log::Group(Box::new(group.clone())));
+            let written = render(
+                &decree_crds::DecisionEngine::new("e", Default::default()),
+                &engine,
+                "cluster",
+                Log::Group(Box::new(group.clone())),
+            );
             group_topics(&resources::secret::secret(&engine, &written, &Data::new()).unwrap())
         };
         assert_eq!(named(&group), [""; 0]);

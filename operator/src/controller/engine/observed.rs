@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::TopicStatus;
+use decree_wire::document::Document;
 use decree_wire::document::FILE;
-use decree_wire::document::extensions::Extensions;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use k8s_openapi::jiff::Timestamp;
 
@@ -74,9 +74,9 @@ impl Fetched {
         }
     }
 
-    /// The extensions in the stored sidecar configuration.
-    pub(crate) fn stored_extensions(&self) -> Option<Extensions> {
-        Extensions::read(&self.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()
+    /// The stored sidecar configuration.
+    pub(crate) fn stored_document(&self) -> Option<Document> {
+        serde_json::from_slice(&self.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()
     }
 
     /// The log topic that the status records.

@@ -19,7 +19,7 @@ use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::Server;
 use crate::model::rules::{self, methods, prefix};
 use crate::model::spec::{Class, Service};
-use crate::model::{batch, extensions, quantity};
+use crate::model::{batch, quantity, sidecar_config::options};
 
 pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut ValidationErrors) -> Option<Class> {
     let name = &agent.class;
@@ -34,7 +34,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].app.overdueAfter must be positive"),
     );
     errors.require(
-        extensions::stream_limits(app).is_valid(),
+        options::stream_limits(app).is_valid(),
         format!("spec.agents[{name}].app.streamIdleTimeout and streamTimeout must be from 1s to 24h"),
     );
     let mode = match (&agent.replicate, &agent.apply) {
@@ -63,7 +63,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
     );
     let state_check = state_check(agent, errors);
     let proxy = agent.replicate.as_ref().map_or_else(Proxy::default, |replicate| proxy(name, replicate));
-    let proxy_extensions = rules::class_extensions(agent);
+    let capture_settings = rules::capture_settings(agent);
     if let Some(authorize) = agent.replicate.as_ref().and_then(|replicate| replicate.authorize.as_ref()) {
         let has_endpoint = authorize.path.is_some() || authorize.url.is_some();
         let has_headers = !authorize.identity_headers.is_empty() || !authorize.credential_headers.is_empty();
@@ -77,14 +77,14 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
     }
     for header in proxy.authorize.iter().flat_map(|authorize| &authorize.identity_headers) {
         errors.require(
-            !proxy_extensions.stores(header),
+            !capture_settings.stores(header),
             format!(
                 "spec.agents[{name}].replicate.storeHeaders cannot have {header:?}, which is in \
                  authorize.identityHeaders and is never taken from the client"
             ),
         );
     }
-    for error in [proxy.validation_errors(), proxy_extensions.validation_errors()].concat() {
+    for error in [proxy.validation_errors(), capture_settings.validation_errors()].concat() {
         errors.require(false, format!("spec.agents[{name}].replicate.{error}"));
     }
     let batch = batch::limits(agent);
@@ -133,11 +133,12 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
     })
 }
 
-/// The check of a route. That of a volume is among the extensions, which an older sidecar ignores.
+/// The check of a route. That of a volume is in `fileChecks`.
 fn state_check(agent: &Agent, errors: &mut ValidationErrors) -> Option<StateCheck> {
     let name = &agent.class;
     let spec = agent.app.state_check.as_ref()?;
-    let check = StateCheck { path: spec.path.clone(), every_ms: extensions::milliseconds(spec.every) };
+    let check =
+        StateCheck { path: spec.path.clone(), every_ms: crate::model::duration::milliseconds(spec.every) };
     errors.require(
         if agent.compares_files() { check.every_ms >= 1000 } else { check.is_valid() },
         format!("spec.agents[{name}].app.stateCheck must have a valid path and an interval of at least 1s"),
@@ -154,7 +155,7 @@ pub(super) fn check_enrichments(spec: &DecisionEngineSpec, errors: &mut Validati
     let upstreams: Vec<_> = spec.upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
     for agent in &spec.agents {
         let mode = if agent.apply.is_some() { "apply" } else { "replicate" };
-        for error in rules::class_extensions(agent).enrichment_errors(&upstreams) {
+        for error in rules::capture_settings(agent).enrichment_errors(&upstreams) {
             errors.require(false, format!("spec.agents[{}].{mode}.{error}", agent.class));
         }
     }
@@ -370,7 +371,7 @@ mod tests {
         let replicate = "{rules: [{methods: [put], pathPrefix: '/v1/*'},
                                   {methods: [post], pathPrefix: /mcp, except: [{json: /method, in: [ping]}]}]}";
         let Mode::Replicate { rules: expected, .. } = class_of(replicate).unwrap().mode else { panic!() };
-        let listed = rules::proxy_extensions(&serde_yaml::from_str(replicate).unwrap()).rules;
+        let listed = rules::capture_settings(&serde_yaml::from_str(replicate).unwrap()).rules;
         assert!(listed.iter().map(|listed| &listed.rule).eq(&expected), "{listed:?}");
         assert_eq!((listed[0].except.len(), listed[1].except[0].json.as_deref()), (0, Some("/method")));
     }

@@ -14,8 +14,9 @@ use decree_wire::settings::{Deliver, TotalsSettings};
 
 use super::class;
 use crate::model::conditions::ValidationErrors;
-use crate::model::extensions::{egress, milliseconds};
+use crate::model::duration::milliseconds;
 use crate::model::feature_files::{self, Server};
+use crate::model::sidecar_config::options::egress;
 use crate::model::{quantity, rules};
 
 /// Converts the features. A negative or unparsable number becomes 0, which validation rejects.
@@ -283,7 +284,7 @@ agents:
         let secrets = Secrets::from([("aws".into(), Some(key))]);
         let mut found = credentials::resolve(&spec, &secrets);
         feature_files::resolve(&spec, &secrets, &mut found);
-        let rendered = crate::model::extensions::render(&DecisionEngine::new("e", spec));
+        let rendered = crate::model::sidecar_config::options::render(&DecisionEngine::new("e", spec));
         assert!(rendered.upstream_egress.len() == 1 && rendered.upstream_egress["llm"].use_proxy);
         assert_eq!(found.files[rendered.files().next().unwrap()], br#"{"id":"id","secret":"key"}"#);
 

@@ -6,7 +6,7 @@ use decree_wire::document::snapshots::{S3, Snapshots};
 
 use super::snapshots::check_buckets;
 use crate::model::conditions::ValidationErrors;
-use crate::model::extensions;
+use crate::model::sidecar_config::options;
 
 /// Leaves room below 2^53, the limit for exact integers in JSON parsers.
 const MAX_FIRST_POSITION: i64 = 1 << 52;
@@ -19,7 +19,7 @@ pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
         format!("spec.import.firstPosition must be from 1 to {MAX_FIRST_POSITION}"),
     );
     check_buckets("spec.import", &import.objects(), errors);
-    let Some(object) = extensions::import(spec).and_then(|import| import.s3) else { return };
+    let Some(object) = options::import(spec).and_then(|import| import.s3) else { return };
     let field = format!("spec.import.{}", object.provider().field());
     errors.require(import.first_position.is_some(), format!("{field} requires spec.import.firstPosition"));
     let key = &object.prefix;

@@ -10,7 +10,7 @@ use decree_wire::file_state::exclusion_error;
 use decree_wire::rollout::is_revision;
 
 use crate::model::conditions::ValidationErrors;
-use crate::model::extensions::milliseconds;
+use crate::model::duration::milliseconds;
 use crate::model::feature_files::Server;
 
 /// The default of `maxLag` with snapshots. Without them a restart replays the whole log, so it is off.

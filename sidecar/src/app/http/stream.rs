@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_wire::document::extensions::StreamLimits;
+use decree_wire::document::streams::StreamLimits;
 use decree_wire::event_stream;
 use decree_wire::position::Position;
 use futures::future::{BoxFuture, OptionFuture};

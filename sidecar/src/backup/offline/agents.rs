@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use decree_kafka::{ClientCertificate, Tls};
-use decree_wire::document::extensions::Extensions;
 use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::document::{self, Document};
 use decree_wire::position::EngineName;
@@ -67,7 +66,6 @@ fn open(agents: &[AgentDirs], area: StagingArea) -> Result<(Source, Arc<ReadOnly
     let path = config.join(document::FILE);
     let bytes = fs::read(&path).map_err(|error| unreadable(&path, error))?;
     let document = Document::read(&bytes).map_err(|error| unreadable(&path, error))?;
-    let extensions = Extensions::read(&bytes).map_err(|error| unreadable(&path, error))?;
     let store: Arc<dyn Store> = match document.features.snapshots.and_then(|snapshots| snapshots.s3) {
         Some(s3) => Arc::new(open_bucket(&s3, &document.engine, config)?),
         None => Arc::new(LocalStore::new(state, area.clone())),
@@ -78,8 +76,8 @@ fn open(agents: &[AgentDirs], area: StagingArea) -> Result<(Source, Arc<ReadOnly
         log: log.clone(),
         snapshots: Some((Overlay::of(store), area)),
         skips: document.skips,
-        unaffected: extensions.unaffected_by_skips,
-        accepted_replay: extensions.accept_replay,
+        unaffected: document.unaffected_by_skips,
+        accepted_replay: document.accept_replay,
         agents: Agents::Stopped,
     };
     Ok((source, log))

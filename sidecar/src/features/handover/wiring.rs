@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use decree_wire::document::Document;
 use decree_wire::document::{Class, Mode};
 use decree_wire::rollout::{REVISION_VARIABLE, Role, RolloutReport};
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -15,7 +16,6 @@ use tokio_util::task::TaskTracker;
 use super::view::Participant;
 use super::{Handover, View};
 use crate::config::Pod;
-use crate::config::watcher::LoadedExtensions;
 use crate::log::Log;
 use crate::replica::Handle;
 use crate::snapshot::Snapshots;
@@ -58,14 +58,14 @@ impl HandoverSlot {
         Arc::clone(self.handover.get_or_init(|| Handover::new(participant, log, snapshots)))
     }
 
-    pub(crate) fn configure(&self, loaded: &LoadedExtensions) {
+    pub(crate) fn configure(&self, document: &Document) {
         let Some(handover) = self.handover.get() else { return };
-        if let Some(first) = loaded.import.first_position {
+        if let Some(first) = document.first_position() {
             handover.set_first_position(first);
         }
         let class = handover.view().own.class.clone();
-        handover.configure(loaded.extensions.rollouts.get(&class).cloned());
-        handover.configure_sharing(loaded.extensions.state_sharing.get(&class).cloned());
+        handover.configure(document.rollouts.get(&class).cloned());
+        handover.configure_sharing(document.state_sharing.get(&class).cloned());
     }
 
     /// Runs until dropped. `draining` completes when the agent begins to shut down.

@@ -7,13 +7,14 @@ use std::time::SystemTime;
 
 use axum::body::Body;
 use decree_wire::attributes::{CONTENT_TYPE, TRACEPARENT, TRACESTATE};
+use decree_wire::document::Document;
 use decree_wire::subscription::{self, Webhook};
 use http::{HeaderMap, Method, Request, header};
 use parking_lot::RwLock;
 
 use super::Response;
+use crate::config::credentials::FeatureCredentials;
 use crate::config::signing_key::SigningKeys;
-use crate::config::watcher::LoadedExtensions;
 use crate::protocol::cloud_event::structured;
 use crate::protocol::subscriptions::record::Event;
 use crate::upstream::{Error, Upstreams};
@@ -39,9 +40,9 @@ struct Endpoint {
 }
 
 impl Webhooks {
-    pub(crate) fn configure(&self, LoadedExtensions { extensions, mut signing_keys, .. }: LoadedExtensions) {
-        let endpoints = extensions.webhooks.into_iter().map(|(name, settings)| {
-            let key = signing_keys.remove(&name);
+    pub(crate) fn configure(&self, document: &Document, credentials: &FeatureCredentials) {
+        let endpoints = document.webhooks.clone().into_iter().map(|(name, settings)| {
+            let key = credentials.signing_keys.get(&name).cloned();
             (name, Arc::new(Endpoint { settings, key }))
         });
         *self.by_subscription.write() = endpoints.collect();

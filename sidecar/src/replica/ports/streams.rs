@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_wire::document::extensions::StreamLimits;
+use decree_wire::document::streams::StreamLimits;
 use decree_wire::position::Position;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;

@@ -234,7 +234,7 @@ async fn run_member(
 /// Keeps a drained member of a static group voting until SIGTERM, because other agents may still be saving a final
 /// snapshot.
 async fn keep_quorum(agent: &Agent) {
-    let has_handovers = !agent.features().extensions().extensions.rollouts.is_empty();
+    let has_handovers = !agent.features().document().rollouts.is_empty();
     if let Some(deadline) = agent.shutdown().current().votes_until()
         && has_handovers
     {

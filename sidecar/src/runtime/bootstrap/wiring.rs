@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use decree_wire::document::extensions::StreamLimits;
+use decree_wire::document::streams::StreamLimits;
 use decree_wire::document::{Class, StateCheck};
 use decree_wire::file_state::{VOLUME, implies_under_load};
 use decree_wire::position::Position;
@@ -31,17 +31,17 @@ pub(super) struct LiveChecks {
 
 impl LiveChecks {
     pub(super) fn update(&self, agent: &Agent, class: &Class) {
-        let extensions = agent.features().extensions().extensions;
-        let of_files = extensions
+        let document = agent.features().document();
+        let of_files = document
             .file_checks
             .get(&class.name)
             .map(|&every_ms| StateCheck { path: VOLUME.into(), every_ms });
         let implied = of_files.as_ref().is_some_and(|check| implies_under_load(check.every_ms));
         self.files_under_load
-            .send_replace(*extensions.file_checks_under_load.get(&class.name).unwrap_or(&implied));
+            .send_replace(*document.file_checks_under_load.get(&class.name).unwrap_or(&implied));
         self.state_check.send_replace(of_files.or_else(|| class.state_check.clone()));
-        self.stream_limits.send_replace(extensions.streams.get(&class.name).copied().unwrap_or_default());
-        self.accepted.send_replace(extensions.accept_replay);
+        self.stream_limits.send_replace(document.streams.get(&class.name).copied().unwrap_or_default());
+        self.accepted.send_replace(document.accept_replay);
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) fn wire(
     checks: &LiveChecks,
 ) -> Wiring {
     let features = agent.features();
-    let extensions = features.extensions().extensions;
+    let document = features.document();
     let pod = agent.pod();
     let calls = features.calls.get_or_init(|| Calls::new(log.clone(), pod.name.clone(), class.name.clone()));
     let limits = checks.stream_limits.subscribe();
@@ -69,10 +69,10 @@ pub(super) fn wire(
     let mut wiring = Wiring {
         options: Options {
             agent: pod.name.clone(),
-            backtest: extensions.backtest.clone(),
-            order_file: extensions.order_file.clone(),
-            restore_before: extensions.restore_before,
-            starts_now: extensions.start_now.contains(&class.name),
+            backtest: document.backtest.clone(),
+            order_file: document.order_file.clone(),
+            restore_before: document.restore_before,
+            starts_now: document.start_now.contains(&class.name),
             scale: features.scale.clone(),
         },
         calls: Some(calls.clone()),
@@ -96,14 +96,14 @@ pub(super) fn wire(
         ..event_wiring(&features.events, &features.subscriptions)
     };
     // A backtest takes no part in handovers, because its purpose is to apply the commands of another revision.
-    if let Some(backtest) = extensions.backtest.clone() {
-        let budget = calls.start_backtest(extensions.live_calls.clone().unwrap_or_default());
-        OutcomeFile::new(backtest, budget, extensions.whole_outcome).attach(&mut wiring);
+    if let Some(backtest) = document.backtest.clone() {
+        let budget = calls.start_backtest(document.live_calls.clone().unwrap_or_default());
+        OutcomeFile::new(backtest, budget, document.whole_outcome).attach(&mut wiring);
     } else {
         let snapshots = features.snapshots.clone();
         wiring.admission =
             Some(features.handover.open(pod, class, locations.replicate, log.clone(), snapshots));
-        features.handover.configure(&features.extensions());
+        features.handover.configure(&features.document());
     }
     wiring
 }

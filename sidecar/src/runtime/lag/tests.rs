@@ -50,8 +50,7 @@ fn document() -> Document {
         kafka: None,
         classes: vec![class],
         heartbeat_ms: 1000,
-        skips: Default::default(),
-        features: Default::default(),
+        ..Document::default()
     }
 }
 

@@ -37,8 +37,8 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
         log: engine.log.clone(),
         snapshots: features.snapshots.settings().map(|_| store()).transpose()?,
         skips: state.agent.document().map(|document| document.skips.clone()).unwrap_or_default(),
-        unaffected: features.extensions().extensions.unaffected_by_skips,
-        accepted_replay: features.extensions().extensions.accept_replay,
+        unaffected: features.document().unaffected_by_skips.clone(),
+        accepted_replay: features.document().accept_replay,
         agents: Agents::Running {
             class: state.agent.class().map(|class| class.name).unwrap_or_default(),
             replica: Arc::new(engine.replica.clone()),
@@ -64,7 +64,7 @@ async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result
         // The archive continues with the other members' entries.
         return Box::pin(Export::plan(Source { log, agents: Agents::Conflicting, ..source }, request)).await;
     }
-    let first = agent.features().extensions().import.first_position.filter(|first| *first > Position(0));
+    let first = agent.features().document().first_position().filter(|first| *first > Position(0));
     let is_importing = first.is_some() && agent.progress().and_then(|progress| progress.position) <= first;
     let stores = if is_importing { None } else { local.zip(snapshots.s3()) };
     let Some((local, s3)) = stores else {

@@ -34,9 +34,9 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     // Draining may have started while the body was read. This agent might never apply a command proposed now.
     state.agent.accepts(shutdown::ProposalListener::Local)?;
     let command = from_http(&parts.headers, buffered.bytes.clone())?;
-    let extensions = state.agent.features().proxy_extensions();
+    let capture_settings = state.agent.features().capture_settings();
     let mut enricher =
-        Enricher::new(&state.agent, &state.budget, &extensions.enrich, &parts.headers, MAX_PAYLOAD);
+        Enricher::new(&state.agent, &state.budget, &capture_settings.enrich, &parts.headers, MAX_PAYLOAD);
     let enrich = enricher.as_mut().map(|enricher| enricher as _);
     let proxied = &mut Proxied {
         has_default_wait: prefer::has_default_wait(&parts.headers),

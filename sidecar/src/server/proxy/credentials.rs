@@ -4,8 +4,8 @@
 //! expiry at log time, so it is safe to replay a stored token.
 
 use decree_wire::command::Command;
+use decree_wire::document::capture::CaptureSettings;
 use decree_wire::document::proxy::Proxy;
-use decree_wire::document::proxy_extensions::ProxyExtensions;
 
 use crate::server::header_names::is_same_header;
 
@@ -13,12 +13,17 @@ use crate::server::header_names::is_same_header;
 const STANDARD_HEADERS: [&str; 2] = ["authorization", "cookie"];
 
 /// Removes the credentials that are not to be stored. Returns the names of their headers.
-pub(super) fn remove(command: &mut Command, settings: &Proxy, extensions: &ProxyExtensions) -> Vec<String> {
+pub(super) fn remove(
+    command: &mut Command,
+    settings: &Proxy,
+    capture_settings: &CaptureSettings,
+) -> Vec<String> {
     let configured = || settings.authorize.iter().flat_map(|endpoint| &endpoint.credential_headers);
     let is_credential =
         |sent: &str| STANDARD_HEADERS.contains(&sent) || configured().any(|name| is_same_header(sent, name));
     let Some(request) = &mut command.request else { return Vec::new() };
-    let removed = request.headers.extract_if(.., |(name, _)| is_credential(name) && !extensions.stores(name));
+    let removed =
+        request.headers.extract_if(.., |(name, _)| is_credential(name) && !capture_settings.stores(name));
     let mut names: Vec<_> = removed.map(|(name, _)| name).collect();
     names.sort();
     names.dedup();
@@ -44,8 +49,8 @@ mod tests {
             let headers = sent.map(|name| (name.to_owned(), "secret".into())).into();
             let request = Request { method: "PUT".into(), target: "/".into(), headers };
             let mut command = Command { request: Some(request), ..Command::default() };
-            let extensions = serde_json::from_value(json!({"storeHeaders": stored})).unwrap();
-            assert_eq!(remove(&mut command, &settings, &extensions).join(" "), removed);
+            let capture_settings = serde_json::from_value(json!({"storeHeaders": stored})).unwrap();
+            assert_eq!(remove(&mut command, &settings, &capture_settings).join(" "), removed);
             assert!(!format!("{command:?}").contains("secret"), "header values must not reach a log line");
             let names: Vec<_> = command.request.unwrap().headers.into_iter().map(|(name, _)| name).collect();
             assert_eq!(names.join(" "), kept);

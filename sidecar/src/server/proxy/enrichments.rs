@@ -5,8 +5,8 @@
 //! in every interpretation.
 
 use decree_wire::document::Rule;
+use decree_wire::document::capture::RuleExceptions;
 use decree_wire::document::enrich::Enrichment;
-use decree_wire::document::proxy_extensions::RuleExceptions;
 use decree_wire::json_pointer::segments;
 use http::Uri;
 use http::request::Parts;

@@ -4,7 +4,7 @@
 //! differently, or if any rule that matches it does not exempt it.
 
 use decree_wire::document::Rule;
-use decree_wire::document::proxy_extensions::{Exception, ProxyExtensions};
+use decree_wire::document::capture::{CaptureSettings, Exception};
 use decree_wire::json_pointer::segments;
 use http::HeaderMap;
 use http::request::Parts;
@@ -25,7 +25,7 @@ pub(super) enum Verdict<'a> {
 pub(super) struct BodyCheck<'a>(Vec<Vec<&'a Exception>>);
 
 /// Checks the head of a request that matches one of `class_rules`.
-pub(super) fn check<'a>(class_rules: &[Rule], settings: &'a ProxyExtensions, parts: &Parts) -> Verdict<'a> {
+pub(super) fn check<'a>(class_rules: &[Rule], settings: &'a CaptureSettings, parts: &Parts) -> Verdict<'a> {
     let Parts { method, uri, headers, .. } = parts;
     // The two parts of the configuration are not replaced at the same instant.
     let is_current = settings.rules.iter().map(|rule| &rule.rule).eq(class_rules);
@@ -80,7 +80,7 @@ mod tests {
     const JSON: (&str, &str) = ("content-type", "application/json");
     const LIST: &str = r#"{"method": "list"}"#;
 
-    fn settings() -> ProxyExtensions {
+    fn settings() -> CaptureSettings {
         let except =
             json!([{"json": "/method", "in": ["list", "ping"]}, {"header": "Rpc-Method", "in": ["list"]}]);
         serde_json::from_value(json!({"rules": [
@@ -161,7 +161,7 @@ mod tests {
     fn exceptions_that_belong_to_other_rules_exempt_nothing() {
         let rules = [Rule { methods: vec!["POST".into()], path_prefix: "/rpc".into() }];
         let parts = head("/rpc", &[("rpc-method", "list")]);
-        for settings in [settings(), ProxyExtensions::default()] {
+        for settings in [settings(), CaptureSettings::default()] {
             assert!(matches!(check(&rules, &settings, &parts), Verdict::Ordered));
         }
     }

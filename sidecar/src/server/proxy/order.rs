@@ -100,8 +100,8 @@ impl Proxy {
         // proposed now.
         self.agent.accepts(ProposalListener::Service)?;
         let mut command = capture::capture(&parts, buffered.bytes.clone(), &self.agent.deliver_headers())?;
-        let extensions = self.agent.features().proxy_extensions();
-        let dropped = credentials::remove(&mut command, settings, &extensions);
+        let capture_settings = self.agent.features().capture_settings();
+        let dropped = credentials::remove(&mut command, settings, &capture_settings);
         if let Some(endpoint) = &settings.authorize {
             authorize::apply_identity(endpoint, &identity, &mut command);
         }
@@ -110,7 +110,8 @@ impl Proxy {
         }
         let limit = settings.max_body();
         headers_fit(&command, limit)?;
-        let selected = enrichments::select(&extensions.rules, &parts, settings.order_forms != Some(false));
+        let selected =
+            enrichments::select(&capture_settings.rules, &parts, settings.order_forms != Some(false));
         let enricher = Enricher::new(
             &self.agent,
             &self.budget,
@@ -132,7 +133,7 @@ impl Proxy {
                 parts.uri.path(),
                 status,
                 &dropped,
-                &extensions,
+                &capture_settings,
             );
             if status.is_client_error()
                 && let Ok(names) = HeaderValue::try_from(dropped.join(", "))

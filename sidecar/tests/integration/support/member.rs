@@ -496,7 +496,6 @@ fn document(port: u16) -> Document {
             proxy: Default::default(),
         }],
         heartbeat_ms: 500,
-        skips: Default::default(),
-        features: Default::default(),
+        ..Document::default()
     }
 }

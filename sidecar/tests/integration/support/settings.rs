@@ -59,7 +59,6 @@ pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
         kafka: Some(kafka),
         classes: vec![class],
         heartbeat_ms: 1000,
-        skips: Default::default(),
-        features: Default::default(),
+        ..Document::default()
     }
 }

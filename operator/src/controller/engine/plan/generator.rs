@@ -112,7 +112,7 @@ mod tests {
     use decree_wire::settings::HookSettings;
 
     use super::super::tests::{action_names, fetched, provisioned};
-    use super::super::{Action, Plan, level, plan, plan_with_rollouts, rollout};
+    use super::super::{Action, Plan, level, plan};
     use super::*;
     use crate::backend::log::{Error, Scan};
     use crate::controller::cache::engines::SettingsScan;

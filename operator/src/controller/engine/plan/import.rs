@@ -68,8 +68,8 @@ pub(super) fn pending(fetched: &Fetched) -> Option<Alert> {
 mod tests {
     use decree_crds::engine::status::TopicStatus;
     use decree_wire::PROTOCOL_LEVEL;
+    use decree_wire::document::Document;
     use decree_wire::document::FILE;
-    use decree_wire::document::extensions::Extensions;
     use decree_wire::heartbeat::{Heartbeat, Trouble};
 
     use super::super::tests::{action_names, fetched, importing, provisioned};
@@ -108,7 +108,7 @@ mod tests {
         else {
             panic!("{planned:?}")
         };
-        assert!(Extensions::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap().import.is_some());
+        assert!(Document::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap().import.is_some());
         assert_eq!((first.level, planned.problems.len()), (Some(PROTOCOL_LEVEL), 0));
         let [Alert { reason: "ImportPending", message }] = &planned.alerts[..] else { panic!("{planned:?}") };
         assert!(message.ends_with("decree import policy -n shop -f FILE"), "{message}");

@@ -6,7 +6,6 @@ use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::Agent;
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::PROTOCOL_LEVEL;
-use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::document::snapshots::Provider;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::hook::{
@@ -28,7 +27,7 @@ use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::{self, Fetched};
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
-use crate::model::extensions::await_first_pods;
+use crate::model::sidecar_config::options::await_first_pods;
 use crate::model::spec::Engine;
 use crate::remediation::outdated;
 
@@ -224,6 +223,7 @@ fn pending_intervals(engine: &Engine, fetched: &Fetched) -> Option<String> {
 
 /// Names the sidecars that reject a configuration with JWTs or a restricted local API, and so keep their previous one.
 fn pending_restriction(fetched: &Fetched) -> Option<String> {
+    const ACCESS_LEVEL: u32 = 15;
     let behind = outdated::below_level(&fetched.view, &fetched.pods, ACCESS_LEVEL);
     let spec = &fetched.object.spec;
     let mut checks = spec.agents.iter().filter_map(|agent| agent.replicate.as_ref()?.authorize.as_ref());

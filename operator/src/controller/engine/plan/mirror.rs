@@ -263,7 +263,12 @@ mod tests {
         let mirrors = Some(Box::new(example_kafka()));
         let engine =
             crate::model::spec::Engine { order: Backend::Group("policy".into()), mirrors, ..example() };
-        let written = render(&engine, "cluster", Log::Group(Box::new(group)));
+        let written = render(
+            &decree_crds::DecisionEngine::new("e", Default::default()),
+            &engine,
+            "cluster",
+            Log::Group(Box::new(group)),
+        );
         assert_eq!(written.kafka.as_ref().map(|kafka| kafka.topic.as_str()), Some(""));
         let secret =
             resources::secret::secret(&engine, &written, &crate::model::credentials::Data::new()).unwrap();

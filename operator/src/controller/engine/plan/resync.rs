@@ -132,7 +132,7 @@ mod tests {
         let actions = plan(&example(), &state).actions;
         let Some(Action::ApplySecret(secret)) = actions.first() else { panic!("{actions:?}") };
         state.secret = Some(secret.as_ref().clone());
-        let request = state.stored_extensions().unwrap().state_sharing.remove("opa")?.resync?;
+        let request = state.stored_document().unwrap().state_sharing.remove("opa")?.resync?;
         assert!(actions.contains(&Action::Hurry));
         Some(request.to_string())
     }

@@ -14,7 +14,7 @@ use crate::controller::engine::observed::{Fetched, agents};
 use crate::kubernetes::pods;
 use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
-use crate::model::extensions;
+use crate::model::sidecar_config::options;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::rollout::is_poisoned;
 
@@ -55,7 +55,7 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
     let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
     let has_origin_level = level::recorded(&fetched.object) >= Some(ORIGIN_LEVEL);
     for agent in &fetched.object.spec.agents {
-        let Some((class, mut rollout)) = extensions::rollout(agent) else { continue };
+        let Some((class, mut rollout)) = options::rollout(agent) else { continue };
         let class_pods = pods_of(engine, fetched, |other| other.name == class);
         let found = match agent.handover().and_then(|spec| spec.revision.clone()) {
             Some(pinned) => Ok(Some(pinned)),
@@ -83,7 +83,7 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         Ok(Some(pending)) => {
             plan.alerts.extend(resync::failure(engine, fetched, &pending));
             let agent = fetched.object.spec.agents.iter().find(|agent| agent.class == pending.class);
-            plan.resync = agent.map(|agent| extensions::state_sharing(agent, Some(pending.request)));
+            plan.resync = agent.map(|agent| options::state_sharing(agent, Some(pending.request)));
         }
         Err(refusal) => plan.alerts.push(refusal),
     }
@@ -92,7 +92,7 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
 
 /// The last generation and its revision. The write of either the Secret or the status may have failed.
 fn previous(fetched: &Fetched, class: &str) -> (u64, Option<String>) {
-    let stored = fetched.stored_extensions().and_then(|mut stored| stored.rollouts.remove(class));
+    let stored = fetched.stored_document().and_then(|mut stored| stored.rollouts.remove(class));
     let recorded = fetched
         .object
         .status
@@ -177,17 +177,11 @@ mod tests {
 
     /// Stores the Secret. Returns its revision and generation, and whether the pods are told at once.
     fn reconcile(state: &mut Fetched, workloads: &Workloads) -> (String, u64, bool) {
-        let actions = plan_with_rollouts(
-            &example(),
-            state,
-            &plan(&example(), state, workloads),
-            &mut Default::default(),
-        )
-        .actions;
+        let actions = plan_with_rollouts(&example(), state, &plan(&example(), state, workloads)).actions;
         if let Some(Action::ApplySecret(secret)) = actions.first() {
             state.secret = Some(secret.as_ref().clone());
         }
-        let stored = state.stored_extensions().unwrap().rollouts["opa"].clone();
+        let stored = state.stored_document().unwrap().rollouts["opa"].clone();
         assert_eq!(stored.timeout_ms, 5000);
         (stored.wanted.unwrap(), stored.generation, actions.contains(&Action::Hurry))
     }

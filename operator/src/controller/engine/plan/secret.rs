@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use decree_crds::labels;
-use decree_wire::document::Document;
 use decree_wire::document::local_api::TOKEN_FILE;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
@@ -21,7 +20,7 @@ use crate::model::conditions::{Alert, Problem};
 use crate::model::credentials::Data;
 use crate::model::env_defaults::EnvDefaults;
 use crate::model::spec::Engine;
-use crate::model::{extensions, sidecar_config};
+use crate::model::{sidecar_config, sidecar_config::options};
 use crate::resources;
 
 pub(super) fn plan(
@@ -36,24 +35,23 @@ pub(super) fn plan(
     let LogPlan { config, certified, epoch, ancestors, .. } = log;
     // Use the cluster UID recorded in the log, even while Kafka is unavailable.
     let origin = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
-    let document = sidecar_config::render(engine, origin.unwrap_or(&fetched.cluster), config);
+    let mut document =
+        sidecar_config::render(&fetched.object, engine, origin.unwrap_or(&fetched.cluster), config);
     let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let log = epoch.as_ref().map(|epoch| skip::Log { own: epoch, ancestors: &ancestors });
-    let document = Document { skips: skip::plan(engine, fetched, &stored_skips, log, plan), ..document };
-    let mut extensions = extensions::render(&fetched.object);
-    let mut files = files(document.files().chain(extensions.files()), fetched);
-    let stored = fetched.stored_extensions().unwrap_or_default();
-    extensions.unaffected_by_skips =
+    document.skips = skip::plan(engine, fetched, &stored_skips, log, plan);
+    let mut files = files(document.files(), fetched);
+    let stored = fetched.stored_document().unwrap_or_default();
+    document.unaffected_by_skips =
         skip::record_unaffected(engine, fetched, log, &document.skips, stored.unaffected_by_skips.clone());
-    extensions.previous_buckets.clone_from(&locations.previous);
-    extensions.rollouts.clone_from(&rollouts.classes);
-    extensions.state_sharing.extend(rollouts.resync.clone());
-    extensions.retain_ms = extensions.retain_ms.or(locations.retain_ms);
-    extensions.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
+    document.previous_buckets.clone_from(&locations.previous);
+    document.rollouts.clone_from(&rollouts.classes);
+    document.state_sharing.extend(rollouts.resync.clone());
+    document.retain_ms = document.retain_ms.or(locations.retain_ms);
+    document.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
     files.extend(locations.files.clone());
     plan.alerts.extend(invalid_acceptance(fetched));
-    let mut desired = match resources::secret::secret_with_extensions(engine, &document, &extensions, &files)
-    {
+    let mut desired = match resources::secret::secret(engine, &document, &files) {
         Ok(desired) => desired,
         Err(error) => {
             let message = format!("Failed to render the sidecar configuration: {error}");
@@ -90,13 +88,13 @@ pub(super) fn plan(
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
             // Agents are blocked until they see these changes, or go on with writes or events that should stop.
             let is_urgent = document.skips != stored_skips
-                || extensions.accept_replay != stored.accept_replay
-                || extensions.import != stored.import
-                || extensions.read_only != stored.read_only
-                || extensions.local_api != stored.local_api
-                || extensions.rollouts != stored.rollouts
-                || extensions.state_sharing != stored.state_sharing
-                || extensions.webhooks != stored.webhooks
+                || document.accept_replay != stored.accept_replay
+                || document.import != stored.import
+                || document.read_only != stored.read_only
+                || document.local_api != stored.local_api
+                || document.rollouts != stored.rollouts
+                || document.state_sharing != stored.state_sharing
+                || document.webhooks != stored.webhooks
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
@@ -126,7 +124,7 @@ fn api_token(engine: &Engine, fetched: &Fetched) -> Option<Action> {
 }
 
 fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
-    let value = extensions::accepted_replay(&fetched.object)?.err()?;
+    let value = options::accepted_replay(&fetched.object)?.err()?;
     let message = format!(
         "The annotation {} has the value {:?}, which is not a log position. Use the position shown in the \
          AgentHalted condition.",
@@ -173,8 +171,8 @@ fn conflict(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::document::Document;
     use decree_wire::document::FILE;
-    use decree_wire::document::extensions::Extensions;
     use decree_wire::position::Position;
     use serde_json::json;
 
@@ -196,7 +194,7 @@ mod tests {
                 _ => None,
             });
         let data = data.unwrap();
-        assert_eq!(Extensions::read(&data[FILE].0).unwrap().upstream_headers["llm"], file);
+        assert_eq!(Document::read(&data[FILE].0).unwrap().upstream_headers["llm"], file);
         assert_eq!(data[file].0, b"{}");
     }
 
@@ -273,7 +271,7 @@ mod tests {
         feature_files::resolve(&fetched.object.spec, &secrets, &mut fetched.credentials);
         reconcile(&mut fetched);
 
-        let import = fetched.stored_extensions().unwrap().import.unwrap();
+        let import = fetched.stored_document().unwrap().import.unwrap();
         let object = import.s3.unwrap();
         assert_eq!((import.first_position, object.location().as_str()), (Some(Position(700)), "s3://b/a/k"));
         let written = fetched.secret.unwrap().data.unwrap();
@@ -290,13 +288,13 @@ mod tests {
         for read_only in [true, false] {
             fetched.object.spec.read_only = read_only;
             assert!(reconcile(&mut fetched));
-            assert_eq!(fetched.stored_extensions().unwrap().read_only, read_only);
+            assert_eq!(fetched.stored_document().unwrap().read_only, read_only);
         }
         fetched.object.spec.snapshots =
             Some(serde_json::from_value(json!({"retain": "1h", "maxReplay": "2s"})).unwrap());
         assert!(!reconcile(&mut fetched));
-        assert_eq!(fetched.stored_extensions().unwrap().retain_ms, Some(3_600_000));
-        assert_eq!(fetched.stored_extensions().unwrap().max_replay_ms, Some(2000));
+        assert_eq!(fetched.stored_document().unwrap().retain_ms, Some(3_600_000));
+        assert_eq!(fetched.stored_document().unwrap().max_replay_ms, Some(2000));
     }
 
     #[test]
@@ -307,6 +305,6 @@ mod tests {
         let plan = super::super::plan(&engine, &fetched);
         let Some(Action::ApplySecret(secret)) = plan.actions.first() else { panic!("{plan:?}") };
         fetched.secret = Some(secret.as_ref().clone());
-        assert_eq!(fetched.stored_extensions().unwrap().max_lag_ms, Some(5000));
+        assert_eq!(fetched.stored_document().unwrap().max_lag_ms, Some(5000));
     }
 }

@@ -9,7 +9,7 @@ use decree_wire::position::Position;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::credentials::Data;
-use crate::model::extensions::StoredLocations;
+use crate::model::snapshot_locations::StoredLocations;
 use crate::model::spec::{Backend, Class, Engine};
 use crate::model::{import, skip};
 use crate::remediation::detector::suspect::Liveness;
@@ -135,8 +135,8 @@ pub(super) fn stranded_by_skip<'a>(
 #[cfg(test)]
 mod tests {
     use decree_crds::engine::status::TopicStatus;
+    use decree_wire::document::Document;
     use decree_wire::document::FILE;
-    use decree_wire::document::extensions::Extensions;
     use k8s_openapi::api::core::v1::Secret;
 
     use super::super::tests::{fetched, provisioned};
@@ -169,8 +169,7 @@ mod tests {
     fn keys(secret: Option<&Secret>) -> Vec<String> {
         let data = secret.unwrap().data.as_ref().unwrap();
         let document: decree_wire::document::Document = serde_json::from_slice(&data[FILE].0).unwrap();
-        let extensions = Extensions::read(&data[FILE].0).unwrap();
-        let files = document.features.files().chain(extensions.files());
+        let files = document.files();
         files.map(|file| String::from_utf8(data[file].0.clone()).unwrap()).collect()
     }
 
@@ -186,7 +185,7 @@ mod tests {
             for _ in 0..2 {
                 let alerts = reconcile(&mut fetched, None);
                 let data = fetched.secret.as_ref().unwrap().data.as_ref().unwrap();
-                assert_eq!(Extensions::read(&data[FILE].0).unwrap().retain_ms, trimmed.map(|_| 60_000));
+                assert_eq!(Document::read(&data[FILE].0).unwrap().retain_ms, trimmed.map(|_| 60_000));
                 let is_named =
                     alerts.iter().any(|alert| alert.reason == RETAINED && alert.message.contains("s3://old"));
                 assert_eq!(keys(fetched.secret.as_ref()), expected);

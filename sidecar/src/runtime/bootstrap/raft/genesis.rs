@@ -24,7 +24,7 @@ pub(super) async fn wait_for_group(agent: &Agent, member: &LocalMember) -> Resul
         let _ = assigned.borrow_and_update();
         if let Some(group) = config.and_then(|config| config.group.clone()) {
             if let Some(fixed) = &group.fixed {
-                let base = agent.features().extensions().import.first_position.unwrap_or_default();
+                let base = agent.features().document().first_position().unwrap_or_default();
                 join_fixed(member, fixed, base).await?;
                 return Ok(Some(group));
             }

@@ -129,7 +129,7 @@ pub(super) fn configured_topics(agent: &Agent, state: &State, genesis: &Genesis)
         // The agent may have no ACL for any transactional id.
         Some((_, Guarantee::AtLeastOnce)) | None => Vec::new(),
     };
-    let not_before_ms = agent.features().extensions().extensions.import.and_then(|import| import.created_ms);
+    let not_before_ms = agent.features().document().import.as_ref().and_then(|import| import.created_ms);
     Topics { proposals, not_before_ms, decisions, earlier_ids }
 }
 

@@ -46,7 +46,7 @@ impl Destination {
     /// Whether a flag of `decree dev` or `decree replay` has chosen the upstream's URL. A backtest has no other URLs.
     fn is_stand_in(&self) -> bool {
         let features = self.agent.features();
-        features.is_backtest() || features.extensions().extensions.stand_ins.contains(&self.name)
+        features.is_backtest() || features.document().stand_ins.contains(&self.name)
     }
 
     pub(super) async fn send(&self, request: Request) -> Result<Response, Error> {

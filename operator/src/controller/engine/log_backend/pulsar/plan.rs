@@ -128,7 +128,14 @@ mod tests {
     #[test]
     fn only_a_new_log_id_is_urgent() {
         let engine = Engine { order: Backend::Pulsar(Box::new(validated(|_| {}).unwrap())), ..example() };
-        let document = |id: Option<&str>| render(&engine, "cluster", Log::Topic(id.map(str::to_owned)));
+        let document = |id: Option<&str>| {
+            render(
+                &decree_crds::DecisionEngine::new("e", Default::default()),
+                &engine,
+                "cluster",
+                Log::Topic(id.map(str::to_owned)),
+            )
+        };
         let stored = |id| crate::resources::secret::secret(&engine, &document(id), &[].into()).unwrap();
         assert!(has_new_id(&document(Some("a")), Some(&stored(None))));
         assert!(!has_new_id(&document(Some("a")), Some(&stored(Some("a")))));

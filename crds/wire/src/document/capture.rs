@@ -1,5 +1,4 @@
-//! How a class turns HTTP requests into commands: the settings that are part of the [extensions](super::extensions). A
-//! sidecar that predates them drops all credentials, and orders every request that matches a rule.
+//! How a class turns HTTP requests into commands: which headers it stores, and which requests it exempts or enriches.
 
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
@@ -32,7 +31,7 @@ const NOT_DELIVERED: [&str; 13] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
-pub struct ProxyExtensions {
+pub struct CaptureSettings {
     /// Request headers that are stored with a command, although they carry credentials.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub store_headers: Vec<String>,
@@ -90,15 +89,11 @@ impl RuleExceptions {
     }
 }
 
-impl ProxyExtensions {
+impl CaptureSettings {
     /// Returns whether `storeHeaders` names this header.
     #[must_use]
     pub fn stores(&self, name: &str) -> bool {
         self.store_headers.iter().any(|stored| stored.eq_ignore_ascii_case(name))
-    }
-
-    pub(super) fn enriches(&self) -> bool {
-        !self.enrich.is_empty() || self.rules.iter().any(|rule| !rule.enrich.is_empty())
     }
 
     /// Returns a message for each invalid enrichment, beginning with the field's name. `upstreams` are the names of the
@@ -169,7 +164,7 @@ mod tests {
     use super::*;
 
     fn errors(value: Value) -> String {
-        serde_json::from_value::<ProxyExtensions>(value).unwrap().validation_errors().join("; ")
+        serde_json::from_value::<CaptureSettings>(value).unwrap().validation_errors().join("; ")
     }
 
     #[test]
