@@ -8,9 +8,6 @@ updates:
       compatible:
         update-types: [minor, patch]
     ignore:
-      # Its types are in released signatures, and later versions encode a vote differently.
-      - dependency-name: openraft
-      - dependency-name: openraft-*
       # The sidecar parses its journal files.
       - dependency-name: fjall
 

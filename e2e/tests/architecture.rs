@@ -15,14 +15,13 @@ use architecture::imports::{self, Edges};
 use architecture::tree;
 
 /// Each crate's name, its folder and the workspace crates that it may depend on.
-const CRATES: [(&str, &str, &[&str]); 15] = [
+const CRATES: [(&str, &str, &[&str]); 14] = [
     ("decree-wire", "crds/wire", &[]),
     ("decree-no-schema", "crds/no-schema", &[]),
     ("decree-crds", "crds", &["decree-wire", "decree-no-schema"]),
     ("decree-tls", "sidecar/tls", &[]),
     ("decree-kafka", "sidecar/kafka", &["decree-wire", "decree-tls"]),
     ("decree-pulsar", "sidecar/pulsar", &["decree-wire", "decree-tls"]),
-    ("base2histogram", "sidecar/histogram", &[]),
     ("decree-sidecar", "sidecar", &["decree-wire", "decree-tls", "decree-kafka", "decree-pulsar"]),
     ("decree-fuzz", "sidecar/fuzz", &["decree-wire", "decree-sidecar"]),
     (

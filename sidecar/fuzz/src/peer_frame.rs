@@ -4,10 +4,11 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use decree_sidecar::backend::raft::codec::{self, DecodedPayload, Kind};
-use decree_sidecar::backend::raft::transport::rpc::{ProposeResult, RpcEnvelope, RpcRequest, RpcResponse};
+use decree_sidecar::backend::raft::transport::rpc::{
+    AppendResponse, ProposeResult, RpcEnvelope, RpcRequest, RpcResponse, VoteRequest,
+};
 use decree_sidecar::backend::raft::types::{
-    AppendRequest, AppendResponse, SnapshotMeta, SnapshotResponse, StoredMembership, TransferRequest, Vote,
-    VoteRequest, VoteResponse,
+    AppendRequest, SnapshotMeta, SnapshotResponse, StoredMembership, TransferRequest, Vote, VoteResponse,
 };
 use decree_sidecar::fuzz;
 use serde::Serialize;

@@ -89,7 +89,7 @@ use storage::disk::Disk;
 use storage::state_machine::{Raft, SnapshotBound, StateMachine};
 use transport::addresses::{AddressBook, ResolvingTransport};
 use transport::handler::RpcHandler;
-use transport::network::{BudgetedNetwork, Network};
+use transport::network::Network;
 use transport::prefix::PrefixTransport;
 use transport::refusals::{LogFault, RefusalTracker};
 use transport::reversion::ReversionGuard;
@@ -174,12 +174,12 @@ impl RaftLog {
         let store = disk.store().clone();
         let monitor = disk.monitor().map_err(|e| unusable(&e))?;
         let snapshot_bound = SnapshotBound::default();
-        let network = BudgetedNetwork::from(Network {
-            incarnation: genesis.incarnation.0.clone(),
-            from: disk.id(),
-            ask: Arc::new(PrefixTransport { inner: transport.clone(), store: store.clone() }),
-            patience: 2 * election_timeout.max(Duration::from_secs(1)),
-        });
+        let network = Network::new(
+            genesis.incarnation.0.clone(),
+            disk.id(),
+            Arc::new(PrefixTransport { inner: transport.clone(), store: store.clone() }),
+            2 * election_timeout.max(Duration::from_secs(1)),
+        );
         let machine = StateMachine::new(store.clone(), snapshot_bound.clone());
         let raft = Raft::new(disk.id(), Arc::new(config), network, store.clone(), machine).await;
         if let Err(error) = &raft {

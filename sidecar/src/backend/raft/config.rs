@@ -32,14 +32,9 @@ pub fn openraft(election_timeout: Duration, heartbeat_interval: Duration) -> Res
         replication_lag_threshold: u64::MAX,
         // Pre-vote keeps a member that returns from a partition from deposing a healthy leader.
         enable_pre_vote: Some(true),
-        // Followers can commit an entry, and clients can see it acknowledged, before the leader's own disk
-        // has it. A leader that crashed then and resumed its old term would reuse that term and index for
-        // another entry.
+        // A restarted leader would campaign at once, even if it is fenced and `enable_elect` is off.
         enable_leader_restore: Some(false),
         api_channel_size: Some(4_096),
-        // Ticks queue here while the disk is stalled, hundreds per second with a short heartbeat interval. If
-        // the channel fills up, openraft deadlocks.
-        notification_channel_size: Some(65_536),
         state_machine_channel_size: Some(1_024),
         ..Config::default()
     };
@@ -61,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_leader_does_not_resume_its_term() {
+    fn a_restarted_leader_does_not_campaign_at_startup() {
         let config = openraft(Duration::from_secs(1), Duration::from_millis(100)).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
     }

@@ -7,7 +7,7 @@ use openraft::{ChangeMembers, Precondition};
 use tokio::time::timeout;
 
 use super::node::{Leader, RaftNode};
-use super::types::{CommittedLeaderId, LogId, Member, MemberId, Members, Metrics, TypeConfig};
+use super::types::{LogId, Member, MemberId, Members, TypeConfig};
 use super::view::{MemberProgress, View, view};
 
 pub(crate) mod discovery;
@@ -19,8 +19,6 @@ mod static_plan;
 
 /// Timeout for a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a change waits for a new leader to commit its first entry.
-const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A learner within this many entries of the commit index counts as caught up, because replication outpaces
 /// new appends.
@@ -75,9 +73,9 @@ pub enum Error {
 pub async fn initialize(node: &RaftNode, member: Member) -> Result<(), Error> {
     let members = Members::from([(node.id(), member)]);
     match node.raft.initialize(members).await {
-        // `NotAllowed` means that the member has a log or a vote, so it is already in a group.
-        Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-            // openraft responds before the first entry is durable.
+        Ok(()) => Ok(()),
+        // The member has a log or a vote, so it is already in a group. An earlier call may still be writing them.
+        Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
             node.store.flush().await.map_err(|error| Error::Unknown(error.to_string()))
         }
         Err(error) => Err(Error::Refused(error.to_string())),
@@ -111,28 +109,11 @@ pub async fn change(node: &RaftNode, expected: Option<LogId>, change: Change) ->
         return Err(Error::LacksSnapshots(id));
     }
     let Some((change, keep)) = plan_change(change, &current).map_err(Error::Refused)? else { return Ok(()) };
-    wait_for_first_commit(node, current.term).await?;
-    let preconditions = [
-        Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(current.term) },
-        Precondition::LastMembershipLogId { last_membership_log_id: current.at },
-    ];
-    match timeout(CHANGE_TIMEOUT, node.raft.change_membership_if(change, keep, preconditions)).await {
+    let precondition = Precondition::LastMembershipLogId { last_membership_log_id: current.at };
+    match timeout(CHANGE_TIMEOUT, node.raft.change_membership_if(change, keep, [precondition])).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(refused(error)),
         Err(_) => Err(Error::Unknown(format!("a quorum did not commit it within {CHANGE_TIMEOUT:?}"))),
-    }
-}
-
-/// Waits until an entry of `term` is committed, which openraft does not check.
-///
-/// Until then, a member with an earlier leader's uncommitted configuration can still be elected. Its quorum need not
-/// overlap that of this leader's new configuration, so it could overwrite committed entries.
-async fn wait_for_first_commit(node: &RaftNode, term: u64) -> Result<(), Error> {
-    let has_committed =
-        |metrics: &Metrics| metrics.local_committed.is_some_and(|id| id.leader_id.term >= term);
-    match node.raft.wait(Some(FIRST_COMMIT_TIMEOUT)).metrics(has_committed, "the first commit").await {
-        Ok(_) => Ok(()),
-        Err(_) => Err(Error::Refused("the new leader has not committed an entry yet".into())),
     }
 }
 

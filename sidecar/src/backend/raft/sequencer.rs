@@ -10,6 +10,7 @@ use decree_wire::entry::Body;
 use decree_wire::record;
 use futures::StreamExt;
 use openraft::errors::ClientWriteError;
+use openraft::raft::WriteOption;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -136,7 +137,7 @@ impl Sequencer {
             let log_time = next_log_time(self.clock.now().await, *newest, self.node.store.log_time());
             *newest = log_time;
             let proposals = records.into_iter().map(|record| Proposal { log_time, record });
-            self.node.raft.client_write_many(proposals).await?
+            self.node.raft.client_write_many(proposals, WriteOption::default()).await?
         };
         let mut outcomes = Vec::new();
         while let Some(result) = results.next().await {

@@ -76,16 +76,12 @@ pub type LogState = openraft::LogState<TypeConfig>;
 /// openraft's metrics for a member and its group.
 pub type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// A `RequestVote` or pre-vote request.
-pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
-/// The response to a [`VoteRequest`].
+/// The response to a `RequestVote` or pre-vote request.
 pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 /// An `AppendEntries` request or heartbeat.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
-/// The response to an [`AppendRequest`].
-pub type AppendResponse = openraft::raft::AppendEntriesResponse<TypeConfig>;
 /// The result of an `AppendEntries` request: the last matching entry, or the reason for rejection.
-pub type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
+pub type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 /// The response to an `InstallSnapshot` request.
 pub type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
 /// A leadership transfer request.

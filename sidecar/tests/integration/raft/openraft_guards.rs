@@ -1,4 +1,4 @@
-//! Defects of the pinned openraft release, which the backend guards against.
+//! Corner cases of the protocol that openraft or the backend must get right.
 
 use std::ops::Range;
 use std::pin::pin;
@@ -10,7 +10,9 @@ use std::time::Duration;
 use decree_sidecar::backend::raft::membership::{self, Change};
 use decree_sidecar::backend::raft::metrics::MemberMetrics;
 use decree_sidecar::backend::raft::storage::disk::Disk;
-use decree_sidecar::backend::raft::transport::rpc::{Error, RpcEnvelope, RpcRequest, RpcResponse};
+use decree_sidecar::backend::raft::transport::rpc::{
+    Error, RpcEnvelope, RpcRequest, RpcResponse, VoteRequest,
+};
 use decree_sidecar::backend::raft::types::{
     AppendRequest, CommittedLeaderId, Entry, LogId, MemberId, Payload, SnapshotMeta, StoredMembership, Vote,
 };
@@ -38,11 +40,14 @@ struct Follower {
 
 impl Follower {
     async fn open() -> Self {
+        Self::with_timeout(ELECTION_TIMEOUT).await
+    }
+
+    async fn with_timeout(election_timeout: Duration) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let disk = Disk::open(folder.path().join("raft"), MemberMetrics::default()).await.unwrap();
         disk.adopt(genesis(0)).await.unwrap();
-        let settings =
-            Settings { election_timeout: ELECTION_TIMEOUT, heartbeat_interval: ELECTION_TIMEOUT / 10 };
+        let settings = Settings { election_timeout, heartbeat_interval: election_timeout / 10 };
         let log = RaftLog::open(&disk, settings, Network::default().transport(&address(0))).await.unwrap();
         Self { log, disk, _folder: folder }
     }
@@ -126,8 +131,25 @@ async fn a_bootstrap_is_acknowledged_only_once_it_is_durable() {
     let stall = follower.stall_disk().await;
     let mut response = pin!(follower.log.initialize(member(0)));
     assert!(timeout(SILENCE, &mut response).await.is_err(), "acknowledged before the write");
+    let mut retry = pin!(follower.log.initialize(member(0)));
+    assert!(timeout(SILENCE, &mut retry).await.is_err(), "the retry was acknowledged before the write");
     drop(stall);
     timeout(WAIT_TIMEOUT, response).await.unwrap().unwrap();
+    timeout(WAIT_TIMEOUT, retry).await.unwrap().unwrap();
+    follower.log.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_leadership_transfer_gets_a_vote_during_the_lease() {
+    let follower = Follower::with_timeout(Duration::from_secs(3600)).await;
+    follower.receive(entries(None, 0..3, None)).await.unwrap();
+    for leadership_transfer in [false, true] {
+        let vote = Vote::new(TERM + 1, LEADER + 1);
+        let request = VoteRequest { vote, last_log_id: Some(log_id(2)), leadership_transfer };
+        let response = follower.receive(RpcRequest::Vote(request)).await.unwrap();
+        let RpcResponse::Vote(response) = response else { panic!("{response:?}") };
+        assert_eq!(response.vote_granted, leadership_transfer);
+    }
     follower.log.close().await;
 }
 

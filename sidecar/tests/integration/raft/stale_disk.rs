@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use decree_sidecar::backend::raft::storage::log_store::OfflineStore;
-use decree_sidecar::backend::raft::transport::rpc::{Error, RpcEnvelope, RpcRequest};
-use decree_sidecar::backend::raft::types::{Vote, VoteRequest};
+use decree_sidecar::backend::raft::transport::rpc::{Error, RpcEnvelope, RpcRequest, VoteRequest};
+use decree_sidecar::backend::raft::types::Vote;
 use decree_sidecar::log::Log;
 use futures::FutureExt;
 use tokio::time::timeout;
@@ -44,7 +44,11 @@ async fn a_restored_member_neither_confirms_a_read_nor_elects_a_member_that_lack
     // After a restart, it refuses before any heartbeat could fence it again.
     group.stop(1);
     group.restart(1).await;
-    let request = VoteRequest::new(Vote::new(99, candidate), group.disk(1).last());
+    let request = VoteRequest {
+        vote: Vote::new(99, candidate),
+        last_log_id: group.disk(1).last(),
+        leadership_transfer: false,
+    };
     let incarnation = group.disk(1).genesis().unwrap().incarnation.0.clone();
     let envelope = RpcEnvelope {
         incarnation,

@@ -1,8 +1,7 @@
 //! Confirms leadership with a round of heartbeats, each of which has its own response.
 //!
 //! openraft's own check does not fit. It has one heartbeat in flight to each follower, so a read waits for the previous
-//! one. It also takes the response to an append for that of every later empty append that ends at the same entry. On a
-//! pipelined stream, a deposed leader could thereby confirm a read with a response from before that read.
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,8 +13,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::backend::raft::node::RaftNode;
-use crate::backend::raft::transport::rpc::{RpcRequest, RpcResponse};
-use crate::backend::raft::types::{AppendRequest, AppendResponse, MemberId, StoredMembership, Vote};
+use crate::backend::raft::transport::rpc::{AppendResponse, RpcRequest, RpcResponse};
+use crate::backend::raft::types::{AppendRequest, MemberId, StoredMembership, Vote};
 use crate::util::pacer::MAX_IN_FLIGHT;
 use crate::util::task;
 

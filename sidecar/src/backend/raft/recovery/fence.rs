@@ -19,7 +19,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::raft::transport::refusals::LogFault;
-use crate::backend::raft::types::{AppendResponse, LogId, Vote};
+use crate::backend::raft::transport::rpc::AppendResponse;
+use crate::backend::raft::types::{LogId, Vote};
 
 /// The number of equal conflicts that fence the member, and the least time between two that count.
 const CONFLICTS: u32 = 5;

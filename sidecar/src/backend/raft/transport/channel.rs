@@ -9,8 +9,8 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use super::endpoint::Endpoint;
-use super::rpc::{Error, RpcRequest, RpcResponse, RpcStream};
-use crate::backend::raft::types::{AppendRequest, AppendResponse};
+use super::rpc::{AppendResponse, Error, RpcRequest, RpcResponse, RpcStream};
+use crate::backend::raft::types::AppendRequest;
 
 /// Interval between attempts to open a stream to a follower that offers none. It may be upgraded meanwhile.
 const OPEN_INTERVAL: Duration = Duration::from_secs(30);
@@ -47,7 +47,7 @@ impl<'c> Channel<'c> {
     /// Opens or replaces the stream if that is due. Nothing may be in flight.
     pub(super) async fn prepare(&mut self) {
         if self.next_open.is_none() {
-            // Opening takes a round trip, and the session of a probe has only one append.
+            // Opening takes a round trip, and the session of a heartbeat or a probe has only one append.
             self.next_open = Some(Instant::now());
         } else if self.should_drain() {
             self.stream = None;

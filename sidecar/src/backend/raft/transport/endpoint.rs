@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
-use crate::backend::raft::types::{AppendRequest, AppendResponse, Member, MemberId};
+use super::rpc::{AppendResponse, Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
+use crate::backend::raft::types::{AppendRequest, Member, MemberId};
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Endpoint {
     pub(super) incarnation: String,
     pub(super) from: MemberId,

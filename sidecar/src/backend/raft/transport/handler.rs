@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::refusals::LogFault;
-use super::rpc::{Error, RpcEnvelope, RpcRequest, RpcResponse};
+use super::rpc::{AppendResponse, Error, RpcEnvelope, RpcRequest, RpcResponse, VoteRequest};
 use crate::backend::raft::membership::leave;
 use crate::backend::raft::node::{Leader, RaftNode};
 use crate::backend::raft::read_index;
@@ -68,8 +68,11 @@ impl RpcHandler {
         }
         let raft = &self.node.raft;
         Ok(match request {
-            RpcRequest::Vote(message) => RpcResponse::Vote(raft.vote(message).await.map_err(ended)?),
-            RpcRequest::PreVote(message) => RpcResponse::Vote(raft.pre_vote(message).await.map_err(ended)?),
+            RpcRequest::Vote(message) => self.vote(message).await?,
+            RpcRequest::PreVote(VoteRequest { vote, last_log_id, .. }) => {
+                let request = openraft::raft::VoteRequest::new(vote, last_log_id);
+                RpcResponse::Vote(raft.pre_vote(request).await.map_err(ended)?)
+            }
             RpcRequest::Append(message) => self.append(message).await?,
             RpcRequest::Snapshot(vote, meta) => self.install(vote, meta).await?,
             RpcRequest::SnapshotWithPrefix(vote, meta, prefix) => {
@@ -90,6 +93,19 @@ impl RpcHandler {
         })
     }
 
+    async fn vote(&self, request: VoteRequest) -> Result<RpcResponse, Error> {
+        let raft = &self.node.raft;
+        let VoteRequest { vote, last_log_id, leadership_transfer } = request;
+        let mut request = openraft::raft::VoteRequest::new(vote, last_log_id);
+        if leadership_transfer {
+            // openraft ignores the lease only for a transfer from the leader that this member follows, which the message
+            // does not name. Assuming that leader is safe, because neither commits nor read barriers rely on the lease.
+            let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(ended)?;
+            request.leadership_transfer_from = Some(own_vote);
+        }
+        raft.vote(request).await.map(RpcResponse::Vote).map_err(ended)
+    }
+
     async fn append(&self, request: AppendRequest) -> Result<RpcResponse, Error> {
         validate(&request)?;
         let appended = request.entries.iter().map(|entry| entry.log_id);
@@ -99,7 +115,7 @@ impl RpcHandler {
             self.node.room.for_entries().map_err(Error::Refused)?;
         }
         let AppendRequest { vote, prev_log_id, .. } = request;
-        let response = self.node.raft.append_entries(request).await.map_err(ended)?;
+        let response = AppendResponse::from(self.node.raft.append_entries(request).await.map_err(ended)?);
         if is_empty && let Some(previous) = prev_log_id {
             self.fence.observe_empty_append(vote, previous, &response);
         }
@@ -125,29 +141,12 @@ impl RpcHandler {
 
     async fn install(&self, vote: Vote, meta: SnapshotMeta) -> Result<RpcResponse, Error> {
         self.check_conflict(vote, meta.last_log_id.into_iter().chain(*meta.last_membership.log_id()))?;
-        if let Some(last) = meta.last_log_id {
-            self.prepare_for_snapshot(vote, last).await?;
-        }
         let installed = self.node.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: () }).await;
         installed.map(RpcResponse::Snapshot).map_err(ended)
     }
-
-    /// Waits for pending writes. If the log has the snapshot's `last` entry, commits it, so that nothing is installed.
-    ///
-    /// Otherwise openraft acknowledges a snapshot of committed entries before they are durable. And after it installs one
-    /// that ends inside the log, it applies the rest of the log only once a new entry arrives.
-    async fn prepare_for_snapshot(&self, vote: Vote, last: LogId) -> Result<(), Error> {
-        let stored =
-            self.node.store.read(last.index()..last.index().saturating_add(1), 0).await.map_err(ended)?;
-        let matching = stored.first().map(|entry| entry.log_id).filter(|id| *id == last);
-        let heartbeat =
-            AppendRequest { vote, prev_log_id: matching, entries: Vec::new(), leader_commit: matching };
-        // If the vote is outdated, the installation rejects it too.
-        self.node.raft.append_entries(heartbeat).await.map(drop).map_err(ended)
-    }
 }
 
-/// Refuses the appends that an outdated replication task of openraft can produce, and that a follower would accept.
+/// Refuses the appends that an outdated replication task of a 0.7.0 leader can produce, and that openraft would accept.
 fn validate(request: &AppendRequest) -> Result<(), Error> {
     // The leader purged the entries that the task was reading.
     let expected = request.prev_log_id.map_or(0, |previous| previous.index().saturating_add(1));

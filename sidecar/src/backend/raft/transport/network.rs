@@ -8,78 +8,68 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
+use openraft::raft::VoteRequest;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
 use super::catch_up::CatchUpBudget;
 use super::channel::Channel;
 use super::endpoint::Endpoint;
-use super::heartbeat::HeartbeatSender;
 use super::pipeline;
 use super::rpc::{Error, RaftTransport, RpcRequest, RpcResponse};
 use crate::backend::raft::types::{
-    AppendRequest, AppendResponse, AppendResult, Member, MemberId, Snapshot, SnapshotResponse,
-    TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResult, Member, MemberId, Snapshot, SnapshotResponse, TransferRequest,
+    TransferResponse, TypeConfig, Vote, VoteResponse,
 };
 
+/// Timeout for an append without entries, in heartbeat intervals. That is at most one election timeout.
+///
+/// With a single interval, a longer round trip would cost an idle leader its lease, and it would refuse all proposals.
+const HEARTBEAT_TIMEOUT_INTERVALS: u32 = 5;
+
 /// Creates a client for each member.
-#[derive(Clone, Debug)]
-pub struct Network {
-    /// The group's incarnation.
-    pub incarnation: String,
-    /// The local member's ID.
-    pub from: MemberId,
-    /// The transport.
-    pub ask: Arc<dyn RaftTransport>,
-    /// Timeout for requests that carry entries. It is generous because resending does not help a slow
-    /// follower disk.
-    pub patience: Duration,
+#[derive(Debug)]
+pub(crate) struct Network {
+    incarnation: String,
+    from: MemberId,
+    transport: Arc<dyn RaftTransport>,
+    append_timeout: Duration,
+    /// The budget that all lagging followers share.
+    catch_up: CatchUpBudget,
+}
+
+impl Network {
+    /// `append_timeout` limits requests that carry entries. It should be generous, because resending does not help a
+    /// follower with a slow disk.
+    pub(crate) fn new(
+        incarnation: String,
+        from: MemberId,
+        transport: Arc<dyn RaftTransport>,
+        append_timeout: Duration,
+    ) -> Self {
+        Self { incarnation, from, transport, append_timeout, catch_up: CatchUpBudget::default() }
+    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = MemberClient;
 
     async fn new_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
-        let Self { incarnation, from, ask: transport, patience: append_timeout } = self.clone();
-        let endpoint = Endpoint { incarnation, from, to, member: member.clone(), transport, append_timeout };
-        MemberClient { endpoint, heartbeats: None, catch_up: CatchUpBudget::default() }
-    }
-
-    async fn new_heartbeat_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
-        MemberClient { heartbeats: Some(HeartbeatSender::default()), ..self.new_client(to, member).await }
-    }
-}
-
-/// A [`Network`] whose clients share one budget for lagging followers.
-#[derive(Debug)]
-pub(crate) struct BudgetedNetwork {
-    network: Network,
-    catch_up: CatchUpBudget,
-}
-
-impl From<Network> for BudgetedNetwork {
-    fn from(network: Network) -> Self {
-        Self { network, catch_up: CatchUpBudget::default() }
-    }
-}
-
-impl RaftNetworkFactory<TypeConfig> for BudgetedNetwork {
-    type Network = MemberClient;
-
-    async fn new_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
-        MemberClient { catch_up: self.catch_up.clone(), ..self.network.new_client(to, member).await }
-    }
-
-    async fn new_heartbeat_client(&mut self, to: MemberId, member: &Member) -> MemberClient {
-        self.network.new_heartbeat_client(to, member).await
+        let endpoint = Endpoint {
+            incarnation: self.incarnation.clone(),
+            from: self.from,
+            to,
+            member: member.clone(),
+            transport: self.transport.clone(),
+            append_timeout: self.append_timeout,
+        };
+        MemberClient { endpoint, catch_up: self.catch_up.clone() }
     }
 }
 
 /// The RPC client for one member.
 #[derive(Debug)]
-pub struct MemberClient {
+pub(crate) struct MemberClient {
     endpoint: Endpoint,
-    /// Set if this client carries only heartbeats.
-    heartbeats: Option<HeartbeatSender>,
     catch_up: CatchUpBudget,
 }
 
@@ -95,7 +85,7 @@ impl From<Error> for RpcFailure {
     }
 }
 
-// Use the hard TTL, which is how long openraft waits for a response. The soft TTL is a quarter shorter.
+// The transport enforces the timeouts. They derive from the hard TTL, because the soft TTL is a quarter shorter.
 impl RaftNetworkV2<TypeConfig> for MemberClient {
     type SnapshotData = ();
 
@@ -103,8 +93,10 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         &mut self,
         request: AppendRequest,
         option: RPCOption,
-    ) -> Result<AppendResponse, RpcFailure> {
-        Ok(self.endpoint.append(request, option.hard_ttl()).await?)
+    ) -> Result<AppendResult, RpcFailure> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        Ok(self.endpoint.append(request, option.hard_ttl()).await?.into_result(previous, last)?)
     }
 
     fn stream_append<'s, S>(
@@ -115,22 +107,17 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let endpoint = &self.endpoint;
-        let responses = match &self.heartbeats {
-            Some(heartbeats) => requests
-                .then(move |request| heartbeats.send(endpoint, request, option.clone()))
-                .err_into()
-                .boxed(),
-            None => {
-                let channel = Channel::new(endpoint, option.hard_ttl());
-                pipeline::responses(requests, channel, self.catch_up.clone()).err_into().boxed()
-            }
-        };
+        let channel = Channel::new(&self.endpoint, option.hard_ttl() * HEARTBEAT_TIMEOUT_INTERVALS);
+        let responses = pipeline::responses(requests, channel, self.catch_up.clone()).err_into().boxed();
         Box::pin(async { Ok(responses) })
     }
 
-    async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcFailure> {
-        match self.endpoint.call(RpcRequest::Vote(request), option.hard_ttl()).await? {
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse, RpcFailure> {
+        match self.endpoint.call(RpcRequest::Vote(request.into()), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -138,10 +125,10 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse, RpcFailure> {
-        match self.endpoint.call(RpcRequest::PreVote(request), option.hard_ttl()).await? {
+        match self.endpoint.call(RpcRequest::PreVote(request.into()), option.hard_ttl()).await? {
             RpcResponse::Vote(response) => Ok(response),
             other => Err(Error::unexpected(&other).into()),
         }

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::catch_up::{self, CatchUpBudget, Turn};
 use super::channel::Channel;
 use super::piggyback::Piggyback;
-use super::rpc::Error;
-use crate::backend::raft::types::{AppendRequest, AppendResponse, AppendResult, LogId};
+use super::rpc::{AppendResponse, Error};
+use crate::backend::raft::types::{AppendRequest, AppendResult, LogId};
 use crate::util::pacer::{self, Pacer};
 
 #[cfg(test)]
@@ -164,7 +164,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
             self.channel.prepare().await;
         }
         let prev = request.prev_log_id;
-        let last = request.entries.last().map_or(prev, |entry| Some(entry.log_id));
+        let last = request.last_log_id();
         let bytes = request.entries.iter().map(|entry| match &entry.payload {
             EntryPayload::Normal(proposal) => proposal.record.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -192,7 +192,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
         if self.channel.is_ordered() && response == AppendResponse::Conflict {
             return Err(Error::NoAnswer("an append conflicted on the stream".into()));
         }
-        let result = response.into_stream_result(sent.prev, sent.last);
+        let result = response.into_result(sent.prev, sent.last)?;
         let is_complete = result.as_ref().is_ok_and(|matching| *matching == sent.last);
         Ok(Some((result, is_complete)))
     }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
-use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
-use crate::backend::raft::types::{AppendResponse, LogId, Member, MemberId, Vote};
+use super::rpc::{AppendResponse, Error, RaftTransport, RpcEnvelope, RpcRequest, RpcResponse, RpcStream};
+use crate::backend::raft::types::{LogId, Member, MemberId, Vote};
 
 /// Returns the last entry that a follower has acknowledged, if this member still leads it with that vote.
 type MatchLookup = Box<dyn Fn(MemberId, Vote) -> Option<LogId> + Send + Sync>;

@@ -6,11 +6,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::EntryPayload;
+use openraft::raft::AppendError;
 use serde::{Deserialize, Serialize};
 
 use crate::backend::raft::types::{
-    AppendRequest, AppendResponse, Member, MemberId, SnapshotMeta, SnapshotResponse, TransferRequest,
-    TransferResponse, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResult, LogId, Member, MemberId, SnapshotMeta, SnapshotResponse, TransferRequest,
+    TransferResponse, TypeConfig, Vote, VoteResponse,
 };
 
 /// Sends RPCs to other members.
@@ -115,6 +116,24 @@ impl RpcRequest {
     }
 }
 
+/// A `RequestVote` or pre-vote request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct VoteRequest {
+    /// The vote that the candidate asks for.
+    pub vote: Vote,
+    /// The candidate's last entry.
+    pub last_log_id: Option<LogId>,
+    /// Whether a leader asked the candidate to take over. The receiver then ignores its leader's lease.
+    pub leadership_transfer: bool,
+}
+
+impl From<openraft::raft::VoteRequest<TypeConfig>> for VoteRequest {
+    fn from(request: openraft::raft::VoteRequest<TypeConfig>) -> Self {
+        let openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
 /// The response to the [`RpcRequest`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RpcResponse {
@@ -133,6 +152,47 @@ pub enum RpcResponse {
     Head(Option<u64>),
     /// Response to [`RpcRequest::Needed`], or `None` if the receiver cannot confirm its leadership.
     Needed(Option<bool>),
+}
+
+/// The response to an `AppendEntries` request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppendResponse {
+    /// The follower has every entry of the request.
+    Success,
+    /// The follower has the entries up to this one.
+    PartialSuccess(Option<LogId>),
+    /// The follower lacks the entry that precedes those of the request.
+    Conflict,
+    /// The follower has this later vote.
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    /// Converts the response to a request whose entries follow `previous` and end at `last`.
+    pub(super) fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Result<AppendResult, Error> {
+        match (self, previous) {
+            (Self::Success, _) => Ok(Ok(last)),
+            (Self::PartialSuccess(matching), _) => Ok(Ok(matching)),
+            (Self::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            // Every log accepts an append at its start.
+            (Self::Conflict, None) => Err(Error::unexpected(&RpcResponse::Append(Self::Conflict))),
+            (Self::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+        }
+    }
+}
+
+impl From<AppendResult> for AppendResponse {
+    fn from(result: AppendResult) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
 }
 
 /// The result of proposing one record.
@@ -174,6 +234,19 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_election_after_a_transfer_is_marked_as_one() {
+        let mut request = openraft::raft::VoteRequest::new(Vote::new(4, 8), None);
+        assert!(!VoteRequest::from(request.clone()).leadership_transfer);
+        request.leadership_transfer_from = Some(Vote::new_committed(3, 7));
+        assert!(VoteRequest::from(request).leadership_transfer);
+    }
+
+    #[test]
+    fn a_conflict_at_the_start_of_the_log_is_an_error() {
+        assert!(matches!(AppendResponse::Conflict.into_result(None, None), Err(Error::Refused(_))));
+    }
 
     #[test]
     fn request_kinds_are_valid_path_segments() {
