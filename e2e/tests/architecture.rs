@@ -5,6 +5,7 @@
 
 mod architecture {
     pub(crate) mod imports;
+    pub(crate) mod log_fields;
     pub(crate) mod tree;
 }
 
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use architecture::imports::{self, Edges};
-use architecture::tree;
+use architecture::{log_fields, tree};
 
 /// Each crate's name, its folder and the workspace crates that it may depend on.
 const CRATES: [(&str, &str, &[&str]); 14] = [
@@ -116,6 +117,17 @@ fn unsafe_code_is_in_one_module() {
         .collect();
     assert!(allowing.len() <= 1, "only one module may allow unsafe code, found {allowing:?}");
     assert!(allowing.iter().all(|file| file.starts_with(root().join("sidecar/kafka"))), "{allowing:?}");
+}
+
+/// The JSON format puts an event's fields beside its own keys, and a parser keeps only one value of a repeated key.
+#[test]
+fn no_log_line_repeats_a_json_key() {
+    let reserved = ["timestamp", "level", "message", "target", "span", "spans"];
+    for file in CRATES.iter().flat_map(|(_, folder, _)| tree::files(&root().join(folder))) {
+        for name in log_fields::names(&std::fs::read_to_string(&file).unwrap()) {
+            assert!(!reserved.contains(&name.as_str()), "{}: rename the log field `{name}`", file.display());
+        }
+    }
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl ApplyLoop {
             }
             Halt::LostEntries(lost) => self.handle_lost_entries(lost).await?,
             Halt::Wait(trouble) => {
-                tracing::warn!(reason = trouble.reason, message = trouble.message, "the replica is waiting");
+                tracing::warn!(reason = trouble.reason, detail = trouble.message, "the replica is waiting");
                 self.end.update(LogEnd::clear);
                 self.halts.set_waiting(Some(trouble));
                 let is_known = self.context.is_instance_known();

@@ -25,7 +25,7 @@ impl Findings {
     /// Reports a problem that needs an administrator's judgment but does not halt the replica. The first one stays,
     /// because later ones tend to follow from it.
     pub(crate) fn suspect(&mut self, found: Trouble) {
-        tracing::error!(reason = found.reason, message = found.message, "the application needs attention");
+        tracing::error!(reason = found.reason, detail = found.message, "the application needs attention");
         self.withdraw_temporary_suspicion();
         self.suspicion.get_or_insert(found);
     }

@@ -24,7 +24,7 @@ impl Halts {
     pub(crate) fn set_unknown(&mut self, trouble: Trouble, calls_for: Option<CallsFor>) {
         let unknown = (trouble, calls_for);
         if self.unknown.as_ref() != Some(&unknown) {
-            tracing::warn!(message = unknown.0.message, ?calls_for, "the application's state is unknown");
+            tracing::warn!(detail = unknown.0.message, ?calls_for, "the application's state is unknown");
             self.unknown = Some(unknown);
         }
     }

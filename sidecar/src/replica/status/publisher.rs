@@ -89,7 +89,7 @@ impl Publisher {
                 self.waiters.halt(trouble);
             }
             Some(trouble) => {
-                tracing::error!(reason = trouble.reason, message = trouble.message, "the replica halted");
+                tracing::error!(reason = trouble.reason, detail = trouble.message, "the replica halted");
                 self.waiters.halt(trouble);
             }
             None => {

@@ -176,7 +176,7 @@ impl LinkTask {
                     self.drive(sender, driver).await
                 }
                 Err(why) => {
-                    tracing::debug!(target = %self.target, why, "cannot connect to peer");
+                    tracing::debug!(peer = %self.target, why, "cannot connect to peer");
                     let is_usable = self.is_usable(identity.as_deref());
                     if !is_usable {
                         self.state.send_replace(State::Down(why));
@@ -280,7 +280,7 @@ impl LinkTask {
                 () = unresponsive => Some(format!("no ping response within {PING_TIMEOUT:?}")),
             };
             if let Some(error) = error {
-                tracing::debug!(%target, error, "lost the connection to a peer");
+                tracing::debug!(peer = %target, error, "lost the connection to a peer");
             }
         };
         Ok((sender, driver, chain))

@@ -33,7 +33,7 @@ pub(super) async fn wait_for_group(agent: &Agent, member: &LocalMember) -> Resul
             match trouble {
                 None => return Ok(Some(group)),
                 Some(Trouble { reason, message }) => {
-                    tracing::warn!(reason, message, "waiting to open the Raft log")
+                    tracing::warn!(reason, detail = message, "waiting to open the Raft log")
                 }
             }
         }

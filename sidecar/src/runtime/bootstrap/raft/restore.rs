@@ -56,7 +56,7 @@ async fn serve_request(agent: &Agent, member: &LocalMember, request: Option<Rest
         }
         Some(RestoreRequest::Restore(genesis, founder)) => {
             while let Err(message) = restore(agent, member, &genesis, &founder).await {
-                tracing::warn!(message, "cannot restore the group's log; retrying");
+                tracing::warn!(detail = message, "cannot restore the group's log; retrying");
                 member.set_wait_reason(Some(Trouble { reason: "Restoring".into(), message }));
                 sleep(RETRY_DELAY).await;
             }
