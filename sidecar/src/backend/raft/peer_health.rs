@@ -13,7 +13,6 @@ use super::peers::Target;
 use super::peers::client::PeerClient;
 use super::types::{Member, MemberId};
 
-/// Releases before 0.7.0 respond with 404, which counts as no response.
 const PATH: &str = "/v1/health";
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 

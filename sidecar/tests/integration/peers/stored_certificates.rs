@@ -40,13 +40,13 @@ async fn a_cached_certificate_is_reused_only_by_the_same_pod_and_while_valid() {
 }
 
 #[tokio::test]
-async fn caching_does_nothing_if_the_directory_is_missing() {
+async fn caching_fails_if_the_directory_is_missing() {
     let authority = Authority::new("ca");
     let now = SystemTime::now();
     let folder = tempfile::tempdir().unwrap().path().join("none");
     store(&folder, &CachedCertificate::new(authority.sign(&peer("a-1"), When::Now), HOUR, now))
         .await
-        .unwrap();
+        .unwrap_err();
     assert!(load(&folder, &peer("a-1"), now).await.unwrap().is_none());
 }
 

@@ -3,7 +3,7 @@
 //! Every time here is an offset from the leader's clock, in milliseconds. The median wins, with one exception. A jump ahead
 //! cannot be undone, so it needs every voter that responds.
 
-/// Clocks that are at most this far apart agree. It allows for a slow response and for whole seconds in a `Date` header.
+/// Clocks that are at most this far apart agree. It allows for a slow response.
 const TOLERANCE_MS: u64 = 5000;
 /// A smaller advance of the median is drift, which needs only a majority.
 const MIN_JUMP_MS: i64 = 10_000;

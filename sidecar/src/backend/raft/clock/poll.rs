@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::agreement::{Agreement, is_close};
 use super::{GroupClock, Reading};
 use crate::backend::raft::RaftLog;
-use crate::backend::raft::membership::discovery::{self, PeerTime};
+use crate::backend::raft::membership::discovery;
 use crate::backend::raft::node::Leader;
 use crate::backend::raft::peers::Target;
 use crate::backend::raft::peers::client::PeerClient;
@@ -28,14 +28,6 @@ const MIN_WITNESSES: usize = 2;
 struct PeerClock {
     pod: String,
     reading: Reading,
-    is_cached: bool,
-}
-
-impl PeerClock {
-    fn offset_from(&self, now: i64) -> i64 {
-        let offset = self.reading.offset_from(now);
-        if self.is_cached { offset.min(0) } else { offset }
-    }
 }
 
 /// Keeps a member's [`GroupClock`] up to date.
@@ -83,7 +75,7 @@ impl ClockPoll {
         while let Some(response) = responses.next().await {
             let Some(clock) = response else { continue };
             let now = now_ms();
-            agreeing += usize::from(is_close(clock.offset_from(now), 0));
+            agreeing += usize::from(is_close(clock.reading.offset_from(now), 0));
             clocks.push(clock);
             // A new leader's first write must not wait for its failed predecessor.
             let is_first = self.clock().latest.borrow().is_none();
@@ -92,7 +84,7 @@ impl ClockPoll {
             }
         }
         let now = now_ms();
-        let offsets: Vec<_> = clocks.iter().map(|clock| clock.offset_from(now)).collect();
+        let offsets: Vec<_> = clocks.iter().map(|clock| clock.reading.offset_from(now)).collect();
         let is_only_voter = view.voters.iter().flatten().all(|id| *id == view.id);
         if is_only_voter && offsets.is_empty() {
             self.clock().record(now, Agreement::default());
@@ -124,8 +116,8 @@ impl ClockPoll {
 
     async fn read(&self, target: Target) -> Option<PeerClock> {
         let sent = Instant::now();
-        let PeerTime { time, is_cached } = discovery::query_time(&self.peers, &target).await?;
-        let clock = PeerClock { pod: target.pod, reading: Reading::new(time), is_cached };
+        let time = discovery::query_time(&self.peers, &target).await?;
+        let clock = PeerClock { pod: target.pod, reading: Reading::new(time) };
         (sent.elapsed() <= MAX_ROUND_TRIP).then_some(clock)
     }
 

@@ -14,8 +14,8 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use crate::backend::raft::member::LocalMember;
+use crate::backend::raft::peers::Target;
 use crate::backend::raft::peers::client::PeerClient;
-use crate::backend::raft::peers::{self, Target};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
 use crate::snapshot::download::Download;
@@ -37,29 +37,24 @@ pub(super) struct Inventory {
     /// The snapshots on the member's volume.
     pub(super) snapshots: Vec<Manifest>,
     /// Why some of them failed their check, by the name of their manifest.
-    #[serde(default)]
     pub(super) rejected: BTreeMap<String, String>,
     /// Leader only: all entries before this index are on the decisions topic.
     pub(super) published: Option<u64>,
 }
 
-/// The body of a request for an inventory. Sidecars that predate origins read only a position.
-#[derive(Debug, Serialize, Deserialize)]
+/// The body of a request for an inventory. For a snapshot without an origin, 0.7.0 sends only the position.
+#[derive(Debug, Deserialize)]
 #[serde(untagged)]
 enum Announcement {
     Position(Position),
-    Origin(SnapshotKey),
+    Key(SnapshotKey),
 }
 
 impl Announcement {
-    fn of(key: SnapshotKey) -> Self {
-        if key.origin_of.is_some() { Self::Origin(key) } else { Self::Position(key.position) }
-    }
-
     fn key(self) -> SnapshotKey {
         match self {
             Self::Position(position) => SnapshotKey::at(position),
-            Self::Origin(key) => key,
+            Self::Key(key) => key,
         }
     }
 }
@@ -122,13 +117,10 @@ pub(super) struct Peer {
 impl Peer {
     /// Returns `None` if the member does not respond.
     pub(super) async fn inventory(&self, saved: Option<SnapshotKey>) -> Option<Inventory> {
-        let request = serde_json::to_vec(&saved.map(Announcement::of)).ok()?;
-        match self.client.call(&self.target, INVENTORY_PATH, request.into(), INVENTORY_TIMEOUT).await {
-            Ok(body) => serde_json::from_slice(&body).ok(),
-            // A sidecar that predates snapshots.
-            Err(peers::Error::Refused { status: 404, .. }) => Some(Inventory::default()),
-            Err(_) => None,
-        }
+        let request = serde_json::to_vec(&saved).ok()?;
+        let body =
+            self.client.call(&self.target, INVENTORY_PATH, request.into(), INVENTORY_TIMEOUT).await.ok()?;
+        serde_json::from_slice(&body).ok()
     }
 }
 

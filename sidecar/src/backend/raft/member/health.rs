@@ -98,7 +98,7 @@ fn stale_followers(log: &RaftLog) -> Option<Trouble> {
     let pods = pods(log, &log.reversions.reverted())?;
     let message = format!(
         "These members have lost entries that they acknowledged, probably because they were restored from an older disk: \
-         {pods}. Each rejoins as a new member once the others have a quorum. Upgrade its sidecar if that is 0.5.0 or older."
+         {pods}. Each rejoins as a new member once the others have a quorum."
     );
     Some(Trouble { reason: reason::STALE_DISK.into(), message })
 }

@@ -46,7 +46,7 @@ impl Roster {
         if !self.unlisted.is_empty() {
             let message = format!(
                 "These voters are not in group.fixed.members, but still count toward the quorum: {}. Stop them, and give \
-                 all members the same list. They are removed once every listed member votes and is newer than 0.5.0.",
+                 all members the same list. They are removed once every listed member votes.",
                 self.unlisted.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
             );
             troubles.push(Trouble { reason: "VotersUnlisted".into(), message });

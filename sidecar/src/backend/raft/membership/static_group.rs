@@ -149,7 +149,7 @@ impl GroupFormation {
 
     async fn query(&self, target: Target) -> Option<(String, PeerStatus)> {
         let mut status = discovery::query(&self.peers, &target).await?;
-        // An older release does not notice this itself.
+        // The leader notices this before the member does.
         status.is_stale |= self.log.reversions.reverted().contains(&status.id);
         Some((target.pod, status))
     }

@@ -22,7 +22,7 @@ pub(crate) struct PeerStatus {
     pub(super) is_stale: bool,
     /// It has stopped, because it has committed entries that the leader lacks.
     pub(super) has_conflict: bool,
-    /// The [`list_hash`] of its configuration, unless it is an older release.
+    /// The [`list_hash`] of its configuration, once it has compared that with the group.
     pub(super) list: Option<u64>,
 }
 

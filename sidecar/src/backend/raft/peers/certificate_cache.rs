@@ -63,16 +63,12 @@ impl CachedCertificate {
     }
 }
 
-/// Writes the cache atomically. Does nothing if the directory is missing, as in pods created by an older
-/// operator.
+/// Writes the cache atomically.
 ///
 /// # Errors
 /// Fails if the write fails or times out.
 pub async fn store(folder: &Path, cached: &CachedCertificate) -> io::Result<()> {
-    match timeout(IO_TIMEOUT, write(folder, &serde_json::to_vec(cached)?)).await? {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        written => written,
-    }
+    timeout(IO_TIMEOUT, write(folder, &serde_json::to_vec(cached)?)).await?
 }
 
 async fn write(folder: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -62,17 +62,17 @@ impl PeerClient {
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, Error> {
-        self.exchange(target, path, body.into(), limit).await.map(Response::into_body)
+        self.exchange(target, path, body.into(), limit).await
     }
 
-    /// Like [`Self::call`], with the response's headers.
+    /// Like [`Self::call`], for a body in several segments.
     pub(crate) async fn exchange(
         &self,
         target: &Target,
         path: &str,
         body: Segments,
         limit: Duration,
-    ) -> Result<Response<Bytes>, Error> {
+    ) -> Result<Bytes, Error> {
         let deadline = Instant::now() + limit;
         let link = self.link(target);
         let mut call = Call::start(target, &link, path, Some(body.remaining()), deadline).await?;
@@ -80,10 +80,9 @@ impl PeerClient {
             // h2 queues the body. A send failure surfaces as a response error or a timeout.
             let _ = call.body.send_data(body, true);
         }
-        let (head, stream) = receive_head(target, call.response, deadline).await?.into_parts();
+        let stream = receive_head(target, call.response, deadline).await?.into_body();
         let body = timeout_at(deadline, read(stream)).await.unwrap_or_else(|_| Err(TIMED_OUT.into()));
-        let body = body.map_err(|why| Error::NoAnswer { target: target.clone(), why })?;
-        Ok(Response::from_parts(head, body))
+        body.map_err(|why| Error::NoAnswer { target: target.clone(), why })
     }
 
     /// Opens a stream, and waits up to `limit` for the peer to accept it.

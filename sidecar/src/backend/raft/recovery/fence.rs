@@ -3,7 +3,7 @@
 //! Such a member has also forgotten its votes, and could elect a leader that lacks committed entries. It is therefore
 //! fenced: it refuses every RPC, and starts no election.
 //!
-//! A leader's heartbeat names the last entry that the follower has acknowledged to it, in every release. A commit index
+//! A leader's heartbeat names the last entry that the follower has acknowledged to it. A commit index
 //! update looks the same, and conflicts if the append before it failed. But only a heartbeat is repeated for as long as
 //! it conflicts. A leader that has had no acknowledgment from this member reveals nothing, and just sends the entries.
 //!

@@ -1,5 +1,5 @@
-//! Carries the appends of one replication session: on an ordered stream if the follower offers one, and otherwise as
-//! separate requests.
+//! Carries the appends of one replication session: on an ordered stream once one is open, and otherwise as separate
+//! requests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::endpoint::Endpoint;
 use super::rpc::{AppendResponse, Error, RpcRequest, RpcResponse, RpcStream};
 use crate::backend::raft::types::AppendRequest;
 
-/// Interval between attempts to open a stream to a follower that offers none. It may be upgraded meanwhile.
+/// Interval between attempts to open a stream.
 const OPEN_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Channel<'c> {

@@ -24,7 +24,7 @@ use crate::backend::raft::types::{Member, MemberId};
 
 /// The path prefix. The encoding has no field names, so any change to a message type needs a new version.
 const VERSION: &str = "/raft/v1";
-/// The path of a stream of [`RpcEnvelope`]s and [`StreamResponse`]s. Releases before 0.5.0 reject it.
+/// The path of a stream of [`RpcEnvelope`]s and [`StreamResponse`]s.
 const STREAM_PATH: &str = "/streams/raft/v1";
 
 /// A [`RaftTransport`] implementation that uses pooled peer connections.
@@ -52,7 +52,7 @@ impl RaftTransport for PeerTransport {
             (Err(peers::Error::Refused { status: 429, .. }), Some(count)) => {
                 Ok(RpcResponse::Propose(vec![ProposeResult::Full; count]))
             }
-            (response, _) => decode_response(response.map_err(error)?.body()),
+            (response, _) => decode_response(&response.map_err(error)?),
         }
     }
 

@@ -4,8 +4,8 @@
 //! a window. A follower that stops reading therefore costs the leader at most that window. One that lags
 //! also waits for a turn in the [`CatchUpBudget`] before each batch is read.
 //!
-//! A follower of an older release gets separate requests, which could be reordered. Entries are then sent beside at most
-//! one empty request.
+//! Until a stream is open, the follower gets separate requests, which could be reordered. Entries are then sent beside at
+//! most one empty request.
 
 use std::collections::VecDeque;
 use std::future::pending;

@@ -24,8 +24,8 @@ pub trait RaftTransport: Send + Sync + fmt::Debug {
     /// Sends a request to `to` and returns the response.
     async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error>;
 
-    /// Opens an ordered stream to member `id` within `limit`. Returns `None` if that fails, or if the transport or the
-    /// member has no streams. The caller then uses [`Self::ask`].
+    /// Opens an ordered stream to member `id` within `limit`. Returns `None` if that fails, or if the transport has
+    /// no streams. The caller then uses [`Self::ask`].
     async fn open_stream(&self, id: MemberId, to: &Member, limit: Duration) -> Option<Box<dyn RpcStream>> {
         let _ = (id, to, limit);
         None
@@ -81,7 +81,7 @@ pub enum RpcRequest {
     Head,
     /// Asks the leader whether the sender is still a voter.
     Needed,
-    /// Like [`RpcRequest::Snapshot`], with the effect of the purged entries as JSON. Needs protocol level 4.
+    /// Like [`RpcRequest::Snapshot`], with the effect of the purged entries as JSON.
     SnapshotWithPrefix(Vote, SnapshotMeta, String),
 }
 

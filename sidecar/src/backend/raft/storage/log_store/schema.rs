@@ -1,7 +1,4 @@
 //! The on-disk layout of the Raft log: one fjall keyspace of entries by index, and one of metadata rows.
-//!
-//! The `prefix` row was added without a new format version. It exists only with snapshots, and a sidecar that predates
-//! it halts before it would read the row.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
