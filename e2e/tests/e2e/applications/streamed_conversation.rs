@@ -80,8 +80,11 @@ impl Deployment for Dev<'_> {
         self.session.agents()?.iter().find(|agent| agent.name == name).context("find the agent")?.kill()
     }
 
-    fn restore(&self) -> Result<()> {
-        restore_second_agent(&self.session)
+    fn restore(&self) -> Result<u64> {
+        restore_second_agent(&self.session)?;
+        self.session.agents()?[1].status()?["snapshots"]["restored"]
+            .as_u64()
+            .context("find the restored snapshot")
     }
 
     fn begin_handover(&self) -> Result<()> {

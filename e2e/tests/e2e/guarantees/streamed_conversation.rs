@@ -172,14 +172,15 @@ impl Deployment for Pods<'_> {
         self.namespace.kill_pod(pod)
     }
 
-    fn restore(&self) -> Result<()> {
+    fn restore(&self) -> Result<u64> {
         let before = self.agents()?;
         self.cli.script(&format!("decree snapshot {ENGINE} -n shop"))?;
         self.namespace.delete_pod(&before[0].pod)?;
         let is_new = |agent: &Agent| before.iter().all(|old| old.pod != agent.pod);
         let new = self.agents()?.into_iter().find(is_new).context("find the new pod")?;
-        ensure!(new.status()?["snapshots"]["restored"].is_number(), "{} replayed the log", new.pod);
-        Ok(())
+        new.status()?["snapshots"]["restored"]
+            .as_u64()
+            .with_context(|| format!("{} replayed the log", new.pod))
     }
 
     fn begin_handover(&self) -> Result<()> {

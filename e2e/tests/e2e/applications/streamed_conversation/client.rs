@@ -41,9 +41,10 @@ impl Answer {
     }
 }
 
-/// Sends a question until it has an outcome, and returns the turn.
-pub(super) fn ask(base: &str, path: &str, question: &str) -> Result<Value> {
+/// Sends a question until it has an outcome, and returns the turn and its command's position.
+pub(super) fn ask(base: &str, path: &str, question: &str) -> Result<(Value, u64)> {
     let reply = Client::new(base).send_acknowledged(&Request::post_token(path, question), TIMEOUT)?;
     let last = reply.body.lines().rev().find_map(|line| line.strip_prefix("data: "));
-    Ok(serde_json::from_str(last.with_context(|| format!("find the turn in {reply:?}"))?)?)
+    let turn = serde_json::from_str(last.with_context(|| format!("find the turn in {reply:?}"))?)?;
+    Ok((turn, reply.position()?))
 }

@@ -35,8 +35,8 @@ pub(crate) trait Deployment {
     fn states(&self) -> Result<Vec<Value>>;
     /// Kills an agent's sidecar and application, without a chance to finish anything.
     fn kill(&self, agent: &str) -> Result<()>;
-    /// Takes a snapshot, and waits until a copy has been rebuilt from it.
-    fn restore(&self) -> Result<()>;
+    /// Takes a snapshot, and waits until a copy has been rebuilt from it. Returns the position that the copy restored.
+    fn restore(&self) -> Result<u64>;
     /// Releases a new revision, and waits until it has begun to take over.
     fn begin_handover(&self) -> Result<()>;
     /// Waits until every copy runs the new revision.
@@ -74,14 +74,13 @@ pub(crate) fn engine(services: &Services, snapshots: Snapshots) -> Value {
 
 /// Holds two conversations through every fault, and compares the copies with the clients' responses after each.
 pub(crate) fn converse(deployment: &dyn Deployment, services: &Services, snapshots: Snapshots) -> Result<()> {
-    let mut scenario = Scenario { deployment, services, turns: BTreeMap::new() };
+    let mut scenario = Scenario { deployment, services, turns: BTreeMap::new(), last_command: 0 };
     scenario.overlap().context("overlap")?;
     scenario.break_a_streamed_answer("held-before-restore").context("the first kill")?;
     if snapshots == Snapshots::Commands {
         scenario.break_a_whole_answer("held-and-retried").context("the second kill")?;
     }
-    deployment.restore()?;
-    scenario.ensure_equal().context("after the restore")?;
+    scenario.restore().context("the restore")?;
     if snapshots == Snapshots::State {
         scenario.hand_over().context("the handover")?;
         // An export begins at the handover, and should have a broken stream too.
@@ -97,6 +96,8 @@ struct Scenario<'a> {
     services: &'a Services,
     /// The turns that the clients have received, by conversation.
     turns: BTreeMap<&'static str, Vec<Value>>,
+    /// The position of the last question that [`ask`] has sent.
+    last_command: u64,
 }
 
 impl Scenario<'_> {
@@ -113,7 +114,8 @@ impl Scenario<'_> {
         let held = self.begin_turn(question)?;
         self.kill_caller(question)?;
         // The client may have been connected to the killed agent.
-        let turn = ask(self.deployment.url(), "/stream/ann", question)?;
+        let (turn, position) = ask(self.deployment.url(), "/stream/ann", question)?;
+        self.last_command = position;
         ensure!(turn["isComplete"] == false && turn["tokens"] == json!([held.first_token]), "{turn}");
         self.accept("ann", turn, &["plan", "tool", "answer"])?;
         self.ensure_equal()
@@ -122,7 +124,7 @@ impl Scenario<'_> {
     /// The application responds with 503, so the next attempt repeats the broken call, and no other.
     fn break_a_whole_answer(&mut self, question: &'static str) -> Result<()> {
         let url = self.deployment.url();
-        let turn = std::thread::scope(|scope| {
+        let (turn, position) = std::thread::scope(|scope| {
             let client = scope.spawn(|| ask(url, "/whole/bob", question));
             wait::until("the first token in an application", TIMEOUT, || {
                 Ok((Client::new(url).get_json(&format!("/answering/{question}"))? == true).then_some(()))
@@ -130,8 +132,17 @@ impl Scenario<'_> {
             self.kill_caller(question)?;
             join(client)?
         })?;
+        self.last_command = position;
         ensure!(is_complete(&turn), "{turn}");
         self.accept("bob", turn, &["plan", "tool", "answer", "answer"])?;
+        self.ensure_equal()
+    }
+
+    /// The snapshot must include the last command, or the copy would replay it from the log. Notes can follow that command,
+    /// so the snapshot may have a later position.
+    fn restore(&self) -> Result<()> {
+        let restored = self.deployment.restore()?;
+        ensure!(restored >= self.last_command, "snapshot {restored} lacks command {}", self.last_command);
         self.ensure_equal()
     }
 
@@ -184,7 +195,8 @@ impl Scenario<'_> {
     }
 
     fn complete_turn(&mut self, conversation: &'static str, question: &str) -> Result<()> {
-        let turn = ask(self.deployment.url(), &format!("/stream/{conversation}"), question)?;
+        let (turn, position) = ask(self.deployment.url(), &format!("/stream/{conversation}"), question)?;
+        self.last_command = position;
         ensure!(is_complete(&turn), "{turn}");
         self.accept(conversation, turn, &["plan", "tool", "answer"])
     }
