@@ -87,8 +87,6 @@ pub struct Parts {
     pub python_tools: PathBuf,
     pub jaeger: PathBuf,
     pub seaweedfs: PathBuf,
-    /// The first release's programs and charts.
-    pub release: PathBuf,
 }
 
 impl Parts {
@@ -126,7 +124,6 @@ impl Parts {
             kafka_python: at(&python::recipe()),
             python_tools: at(&python::tools_recipe()),
             jaeger: at(&go::JAEGER.recipe()),
-            release: at(&release::recipe(Release::FIRST)),
             seaweedfs: at(&s3_server.recipe()),
             sources,
             etcd_and_coredns,
@@ -409,9 +406,9 @@ impl Parts {
         directory(&self.cache, &release::recipe(release))
     }
 
-    /// Only the sidecar of a release, with the profile of released images. Returns its binary.
-    pub fn ensure_released_sidecar(&self, commit: &str, progress: &Progress) -> Result<PathBuf> {
-        let commit = Release::of_commit(commit)?.commit;
+    /// Only the sidecar of the previous release, with the profile of released images. Returns its binary.
+    pub fn ensure_previous_sidecar(&self, progress: &Progress) -> Result<PathBuf> {
+        let commit = Release::PREVIOUS.commit;
         let target = self.cache.join("released-sidecars");
         let build = |context: &cache::BuildContext<'_>| release::build_sidecar(context, commit, &target);
         Ok(self.ensure_part(&release::sidecar_recipe(commit), progress, build)?.join("decree-sidecar"))

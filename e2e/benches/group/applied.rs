@@ -15,7 +15,6 @@ use decree_bench::rates::Rates;
 use decree_bench::report::{Row, Series};
 use decree_bench::results::Quantity;
 use decree_bench::rounds::{MEMBERS, PAYLOAD, Turn, turns};
-use decree_wire::settings::CONCURRENCY_LEVEL;
 use http_body_util::Full;
 use hyper::Request;
 use serde_json::{Value, json};
@@ -57,16 +56,15 @@ impl OpaBenchmark<'_> {
     }
 
     pub(crate) async fn writes(&self) -> Result<()> {
-        self.write_and_replay("in OPA", self.builds.to_vec(), |_| {}).await
+        self.write_and_replay("in OPA", |_| {}).await
     }
 
     pub(crate) async fn writes_with_keys(&self) -> Result<()> {
-        let builds = self.builds.iter().filter(|build| build.has_keys()).cloned().collect();
-        self.write_and_replay("in OPA with keys", builds, add_keys).await
+        self.write_and_replay("in OPA with keys", add_keys).await
     }
 
-    async fn write_and_replay(&self, title: &str, builds: Vec<Build>, edit: fn(&mut Value)) -> Result<()> {
-        let programs = Programs::of_each(builds, self.opa);
+    async fn write_and_replay(&self, title: &str, edit: fn(&mut Value)) -> Result<()> {
+        let programs = Programs::of_each(self.builds.to_vec(), self.opa);
         let groups = start_groups(&programs, edit)?;
         self.etcd.compare(self.rates, &format!("PUT {title}"), &groups, write).await?;
         if self.measures_replay {
@@ -109,7 +107,6 @@ fn start_groups(builds: &[Programs], edit: fn(&mut Value)) -> Result<Groups<'_>>
 
 fn add_keys(settings: &mut Value) {
     let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/keys/", "key": {"segment": 4}});
-    settings["level"] = json!(CONCURRENCY_LEVEL);
     settings["classes"]["bench"]["extensions"] = json!({"concurrency": {"limit": 64, "rules": [rule]}});
 }
 

@@ -75,19 +75,6 @@ impl Engine {
         result
     }
 
-    /// Restores the manifest's interval. Whenever 0.5.0 writes the configuration, it sets a check every second.
-    pub(crate) fn restore_check_interval(&self, agent: &Agent) -> Result<()> {
-        let path = self.directory(agent).join("config/document.json");
-        let mut document: Value = serde_json::from_slice(&fs::read(&path)?)?;
-        if document["fileChecks"]["bench"] == 1000 {
-            document["fileChecks"]["bench"] = json!(10_000);
-            let edited = path.with_extension("edited");
-            fs::write(&edited, document.to_string())?;
-            fs::rename(edited, path)?;
-        }
-        Ok(())
-    }
-
     /// Returns the snapshot's position, once every agent has it.
     pub(crate) fn take_snapshot(&self) -> Result<u64> {
         let agent = self.session.agents()?.pop().context("find an agent")?;
@@ -135,11 +122,10 @@ impl Drop for Engine {
     }
 }
 
-/// Without `pin_sqlite`, it uses no field that 0.5.0 lacks.
 pub(crate) fn manifest(every_commands: u64, pin_sqlite: bool) -> Value {
     let mut class = json!({
         "class": "bench",
-        "app": {"port": 8080, "stateCheck": {"path": "volume"}},
+        "app": {"port": 8080, "volumeCheck": {}},
         "replicate": {"rules": [{"methods": ["POST"], "pathPrefix": "/"}]},
         "snapshot": {"volume": {"name": "data"}},
         "rollout": {"strategy": "Handover", "timeout": "10m"},

@@ -39,7 +39,7 @@ struct Arguments {
     /// The engine's snapshots.everyCommands. Only the default is paced
     #[arg(long, default_value_t = 10_000)]
     every_commands: u64,
-    /// Set snapshot.volume.pinSqlite, except for the build in --beside
+    /// Set snapshot.volume.pinSqlite
     #[arg(long)]
     pin_sqlite: bool,
     /// Limit each sidecar to 128 MiB, each application to 512 MiB, and each agent's reads to 125 MiB/s. Needs root
@@ -74,9 +74,9 @@ fn main() -> Result<()> {
         let scratch = tempfile::tempdir()?;
         let template = template(arguments.templates.as_deref().unwrap_or(scratch.path()), mebibytes)?;
         let workload = Workload { updates: arguments.updates, rows: mebibytes * application::ROWS_PER_MIB };
-        for (index, build) in builds.iter().enumerate() {
+        for build in &builds {
             let mut figures = Figures::new(format!("{}, {mebibytes} MiB", build.name));
-            let manifest = engine::manifest(arguments.every_commands, arguments.pin_sqlite && index == 0);
+            let manifest = engine::manifest(arguments.every_commands, arguments.pin_sqlite);
             let mut limits = arguments.limited.then(Limits::default);
             let engine = Engine::start(&build.program, &template, &manifest, arguments.verbose)?;
             measure(&engine, workload, limits.as_mut(), &mut figures)

@@ -47,7 +47,6 @@ fn sample_until(stop: &AtomicBool, engine: &Engine, mut limits: Option<&mut Limi
             limits.apply(engine)?;
         }
         for agent in &agents {
-            engine.restore_check_interval(agent)?;
             let bytes = disk_bytes(&engine.directory(agent).join("state"), &mut BTreeSet::new());
             peaks.disk_bytes = peaks.disk_bytes.max(bytes);
         }

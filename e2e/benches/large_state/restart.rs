@@ -1,4 +1,4 @@
-//! Kills a follower's application, and times the steps of its rebuild by the status, which every release has.
+//! Kills a follower's application, and times the steps of its rebuild by the sidecar's status.
 
 use std::time::{Duration, Instant};
 

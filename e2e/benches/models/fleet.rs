@@ -10,9 +10,7 @@ use decree_bench::http::HttpConnection;
 use decree_bench::operator::Operator;
 use decree_bench::sidecars::Group;
 use decree_e2e::util::usage::Usage;
-use decree_wire::PROTOCOL_LEVEL;
 use http_body_util::Full;
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::group::Applications;
@@ -30,8 +28,8 @@ pub(crate) async fn run(sizes: &[u16], duration: Duration, sidecar: &Path) -> Re
     println!("| --- | --- | --- | --- | --- | --- |");
     for pods in sizes.iter().copied().map(usize::from) {
         let applications = Applications::start(pods, keys::serve).await?;
-        let (group, operator) =
-            Group::start_with_learners(sidecar, pods, applications.edit(&model, configure)).await?;
+        let edit = applications.edit(&model, keys::configure);
+        let (group, operator) = Group::start_with_learners(&vec![sidecar; pods], edit).await?;
         applications.connect(&group)?;
         send(&group, CHAT, WARM_UP).await?;
 
@@ -47,11 +45,6 @@ pub(crate) async fn run(sizes: &[u16], duration: Duration, sidecar: &Path) -> Re
         }
     }
     Ok(())
-}
-
-fn configure(config: &mut Value) {
-    keys::configure(config);
-    config["group"]["fixed"]["settings"]["level"] = json!(PROTOCOL_LEVEL);
 }
 
 /// Sends commands to one pod after another, and returns their number once every pod has applied them.

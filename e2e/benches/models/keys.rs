@@ -12,7 +12,6 @@ use decree_bench::http::HttpConnection;
 use decree_bench::numbers::{ms, percentile};
 use decree_bench::rates::Rates;
 use decree_bench::server;
-use decree_wire::settings::CONCURRENCY_LEVEL;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::http::request::Builder;
@@ -92,7 +91,6 @@ pub(crate) fn command(key: &str) -> Builder {
 
 pub(crate) fn configure(config: &mut Value) {
     let settings = &mut config["group"]["fixed"]["settings"];
-    settings["level"] = json!(CONCURRENCY_LEVEL);
     settings["classes"]["bench"]["extensions"] =
         json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
 }

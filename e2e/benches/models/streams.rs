@@ -14,7 +14,6 @@ use decree_bench::report::{Row, Series};
 use decree_bench::results::Quantity;
 use decree_bench::rounds::{Turn, turns};
 use decree_bench::server;
-use decree_wire::PROTOCOL_LEVEL;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -129,7 +128,6 @@ fn configure(config: &mut Value) {
     let mut keyed = rule;
     keyed["key"] = json!({"segment": 2});
     let settings = &mut config["group"]["fixed"]["settings"];
-    settings["level"] = json!(PROTOCOL_LEVEL);
     settings["classes"]["bench"]["extensions"] = json!({
         "recorded": ["model"],
         "streamed": ["model"],

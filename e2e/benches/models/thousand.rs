@@ -15,7 +15,6 @@ use decree_bench::server;
 use decree_bench::sidecars::Group;
 use decree_e2e::util::usage::{Usage, peak_resident_kib};
 use decree_wire::key::MAX_CONCURRENCY;
-use decree_wire::settings::HIGH_CONCURRENCY_LEVEL;
 use fastrand::Rng;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -160,7 +159,6 @@ async fn take_turns(server: SocketAddr, user: u32, round: Duration, length: Turn
 fn configure(config: &mut Value) {
     config["upstreams"][0]["timeoutMs"] = json!(TURN_TIMEOUT.as_millis() as u64);
     let settings = &mut config["group"]["fixed"]["settings"];
-    settings["level"] = json!(HIGH_CONCURRENCY_LEVEL);
     settings["classes"]["bench"]["extensions"] =
         json!({"recorded": ["model"], "concurrency": {"limit": MAX_CONCURRENCY}});
 }

@@ -9,7 +9,7 @@
 //!
 //! `-- --limit` measures the highest rate that three agents sustain instead, beside three plain consumers.
 //! `-- --pulsar` measures ordering on Pulsar instead.
-//! `-- --beside 768797b,b4f0fd5` prints only the first table, with a row for each build.
+//! `-- --beside previous` prints only the first table, with a row for each build.
 
 mod apply;
 mod http_baseline;

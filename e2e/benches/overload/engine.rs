@@ -10,7 +10,6 @@ use decree_bench::rounds::MEMBERS;
 use decree_bench::server;
 use decree_bench::sidecars::Group;
 use decree_bench::topic_agents::{self, Agent};
-use decree_wire::settings::CONCURRENCY_LEVEL;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -78,7 +77,6 @@ impl Setup {
 }
 
 pub(crate) fn enable_keys(settings: &mut Value, concurrency: u32) {
-    settings["level"] = json!(CONCURRENCY_LEVEL);
     settings["classes"]["bench"]["extensions"] = json!({"concurrency": {"limit": concurrency}});
 }
 

@@ -28,17 +28,21 @@ impl Release {
     pub const V0_4: Self = Self { commit: "68199348", level: 19, has_cli: true };
     pub const V0_5: Self = Self { commit: "3dc00f3a", level: 20, has_cli: true };
     pub const V0_6: Self = Self { commit: "9baffeab", level: 21, has_cli: true };
+    pub const V0_7: Self = Self { commit: "187255a3", level: 22, has_cli: true };
 
-    const ALL: [Self; 7] =
-        [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5, Self::V0_6];
-
-    pub fn of_commit(commit: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|release| release.commit == commit);
-        found.with_context(|| {
-            let commits = Self::ALL.map(|release| release.commit).join(" or ");
-            format!("{commit} is not a release; use {commits}")
-        })
-    }
+    /// The only release that this checkout's programs run beside.
+    pub const PREVIOUS: Self = Self::V0_7;
+    /// The releases whose stored data this checkout opens, oldest first.
+    pub const ALL: [Self; 8] = [
+        Self::FIRST,
+        Self::WITH_SNAPSHOTS,
+        Self::V0_2,
+        Self::V0_3,
+        Self::V0_4,
+        Self::V0_5,
+        Self::V0_6,
+        Self::V0_7,
+    ];
 
     /// The package and the name of each program that the tests run.
     fn programs(self) -> Vec<(&'static str, &'static str)> {

@@ -33,7 +33,7 @@ impl Programs {
     pub fn of_each(builds: Vec<Build>, opa: &Path) -> Vec<Self> {
         builds
             .into_iter()
-            .map(|Build { name, program, .. }| Self { name, sidecar: program, opa: opa.to_owned() })
+            .map(|Build { name, program }| Self { name, sidecar: program, opa: opa.to_owned() })
             .collect()
     }
 }
@@ -104,10 +104,8 @@ impl<'a> Agents<'a> {
             let mut config = config(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
             let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/"});
             config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
-            // The first release rejects settings that have a level.
             if !snapshots.is_null() {
                 config["snapshots"] = snapshots.clone();
-                config["group"]["fixed"]["settings"]["level"] = json!(4);
             }
             edit(&mut config["group"]["fixed"]["settings"]);
             install(&agents.directory(n), &config, &authority, &peer(n))?;

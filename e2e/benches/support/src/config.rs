@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::Result;
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::identity::Peer;
 use serde_json::{Value, json};
 
@@ -43,7 +44,7 @@ pub(crate) fn peer(n: usize) -> Peer {
 pub(crate) fn config(members: &[Value], application: SocketAddr) -> Value {
     let engine = json!({"namespace": "bench", "name": "bench"});
     json!({
-        "level": 1,
+        "level": PROTOCOL_LEVEL,
         "engine": engine,
         "cluster": "bench",
         "group": {
@@ -55,6 +56,7 @@ pub(crate) fn config(members: &[Value], application: SocketAddr) -> Value {
                 "incarnation": "bench",
                 "members": members,
                 "settings": {
+                    "level": PROTOCOL_LEVEL,
                     "engine": engine,
                     "cluster": "bench",
                     "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},

@@ -46,10 +46,9 @@ pub struct DevBuildArguments {
 impl DevBuildArguments {
     /// Returns the build under test, followed by those of `--beside`.
     pub fn resolve(self) -> Result<Vec<Build>> {
-        let mut builds =
-            vec![Build { name: "Decree".into(), program: self.dev.prepare()?, is_release: false }];
+        let mut builds = vec![Build { name: "Decree".into(), program: self.dev.prepare()? }];
         for program in self.beside {
-            builds.push(Build { name: program.display().to_string(), program, is_release: false });
+            builds.push(Build { name: program.display().to_string(), program });
         }
         Ok(builds)
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use decree_wire::identity;
-use decree_wire::member::{Member, path};
+use decree_wire::member::{Member, Role, path};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::handshake;
 use hyper::{Method, Request};
@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Operator {
     tls: Arc<ClientConfig>,
-    /// The first one is the leader's.
+    /// The first one is the first leader's.
     peers: Vec<SocketAddr>,
 }
 
@@ -71,6 +71,19 @@ impl Operator {
     pub async fn member(&self, number: usize) -> Result<Member> {
         let body = retry(async || self.send(number, Method::GET, path::MEMBER, Bytes::new()).await).await?;
         Ok(serde_json::from_slice(&body)?)
+    }
+
+    /// Asks the leader `from` to transfer its leadership, and returns once `to` leads. Both are numbers of members.
+    pub async fn transfer_leadership(&self, from: usize, to: usize) -> Result<()> {
+        let body = json!({"to": self.member(to).await?.id}).to_string();
+        // The leader's response can time out on a busy machine, while the transfer goes on.
+        let response = self.send(from, Method::POST, path::HAND_OVER, body.into()).await;
+        retry(async || {
+            let role = self.member(to).await?.role;
+            ensure!(role == Role::Leader, "{} is a {role:?} after {response:?}", pod(to));
+            Ok(())
+        })
+        .await
     }
 
     async fn post(&self, number: usize, path: &str, body: &Value) -> Result<()> {

@@ -63,15 +63,15 @@ impl Group {
         round_trip: Duration,
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
-        let mut group = Self::spawn(sidecar, count, round_trip, &CertificateAuthority::new()?, edit).await?;
+        let mut group =
+            Self::spawn(&vec![sidecar; count], round_trip, &CertificateAuthority::new()?, edit).await?;
         group.leader_first().await?;
         Ok(group)
     }
 
-    /// Like [`Self::start_with`], but only three members vote, as under the operator. Member 0 is the first leader.
+    /// Starts one member for each of `sidecars`. At most three vote, as under the operator. Member 0 is the first leader.
     pub async fn start_with_learners(
-        sidecar: &Path,
-        count: usize,
+        sidecars: &[&Path],
         edit: impl Fn(Value) -> Value,
     ) -> Result<(Self, Operator)> {
         let authority = CertificateAuthority::new()?;
@@ -81,7 +81,7 @@ impl Group {
             settings.set(config["group"]["fixed"].take()["settings"].take());
             config
         };
-        let group = Self::spawn(sidecar, count, Duration::ZERO, &authority, without_members).await?;
+        let group = Self::spawn(sidecars, Duration::ZERO, &authority, without_members).await?;
         let peers = group.endpoints.iter().map(|endpoints| endpoints.peers).collect();
         let operator = Operator::new(&authority, peers)?;
         operator.form_group(&settings.take()).await?;
@@ -90,8 +90,7 @@ impl Group {
     }
 
     async fn spawn(
-        sidecar: &Path,
-        count: usize,
+        sidecars: &[&Path],
         round_trip: Duration,
         authority: &CertificateAuthority,
         edit: impl Fn(Value) -> Value,
@@ -106,7 +105,7 @@ impl Group {
                 peers: free_address()?,
             })
         };
-        let endpoints = (0..count).map(endpoint).collect::<Result<Vec<_>>>()?;
+        let endpoints = (0..sidecars.len()).map(endpoint).collect::<Result<Vec<_>>>()?;
         let mut members = Vec::new();
         for Endpoints { number, peers, .. } in &endpoints {
             members.push(
@@ -115,7 +114,7 @@ impl Group {
         }
         let mut children = Vec::new();
         let busy = Busy::default();
-        for (n, member_endpoints) in endpoints.iter().enumerate() {
+        for (n, (member_endpoints, sidecar)) in endpoints.iter().zip(sidecars).enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = directory.path().join(n.to_string());
             let config = edit(config(&members, application));

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use decree_kafka::{Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings};
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::control::Control;
 use decree_wire::record::{Record, encode_control};
 use serde_json::{Value, json};
@@ -82,7 +83,7 @@ impl Engine {
 
     fn config(&self, application: SocketAddr) -> Value {
         let mut config = self.backend.clone();
-        config["level"] = json!(1);
+        config["level"] = json!(PROTOCOL_LEVEL);
         config["engine"] = json!({"namespace": "bench", "name": "bench"});
         config["cluster"] = json!("bench");
         config["heartbeatMs"] = json!(1000);
@@ -103,6 +104,7 @@ impl Engine {
 /// The log's settings entry, as changed by `edit`.
 pub fn settings(edit: impl FnOnce(&mut Value)) -> Result<Record> {
     let mut settings = json!({
+        "level": PROTOCOL_LEVEL,
         "engine": {"namespace": "bench", "name": "bench"},
         "cluster": "bench",
         "dedup": {"window": 1_000_000, "outcomes": 10_000, "outcomeBytes": 64 << 20},

@@ -114,8 +114,8 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, results: &Results
 
     let selected = |module: &str| tests(&binaries).iter().any(|test| test.name.starts_with(module));
     // The local tests cannot build a release themselves: they run in a copy of the checkout without its history.
-    for (release, prefixes) in selection::NEED_A_RELEASE {
-        if prefixes.iter().copied().any(selected) {
+    for (_, releases) in selection::NEED_A_RELEASE.iter().filter(|(prefix, _)| selected(prefix)) {
+        for release in *releases {
             cluster.parts().ensure_released(*release, &install::target_directory(&cluster)?, progress)?;
         }
     }

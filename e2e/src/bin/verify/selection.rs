@@ -110,32 +110,20 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::web::", "loads an image onto the nodes"),
 ];
 
-/// Each release, and how the names of the tests that run it begin.
-pub(crate) const NEED_A_RELEASE: &[(Release, &[&str])] = &[
-    (Release::FIRST, &["serial::upgrade::an_upgrade_"]),
-    (Release::WITH_SNAPSHOTS, &["serial::upgrade::snapshots_"]),
-    (
-        Release::V0_2,
-        &[
-            "serial::upgrade::release_0_2",
-            "applications::upgrade::release_0_2",
-            "applications::upgrade::generators::release_0_2",
-        ],
-    ),
-    (Release::V0_3, &["serial::upgrade::rollback::release_0_3", "applications::upgrade::release_0_3"]),
-    (Release::V0_4, &["serial::upgrade::rollback::release_0_4", "applications::upgrade::release_0_4"]),
-    (
-        Release::V0_5,
-        &["serial::upgrade::rollback::release_0_5", "applications::upgrade::volume::release_0_5"],
-    ),
-    (
-        Release::V0_6,
-        &[
-            "serial::upgrade::rollback::release_0_6",
-            "applications::upgrade::generators::release_0_6",
-            "applications::upgrade::volume::release_0_6",
-        ],
-    ),
+/// How the names of tests begin, and the releases that those tests run.
+pub(crate) const NEED_A_RELEASE: &[(&str, &[Release])] = &[
+    ("applications::upgrade::generators::release_0_2", &[Release::V0_2]),
+    ("applications::upgrade::generators::release_0_6", &[Release::V0_6]),
+    ("applications::upgrade::generators::release_0_7", &[Release::V0_7]),
+    ("applications::upgrade::leadership::", &[Release::PREVIOUS]),
+    ("applications::upgrade::release_0_2", &[Release::V0_2]),
+    ("applications::upgrade::release_0_3", &[Release::V0_3]),
+    ("applications::upgrade::release_0_4", &[Release::V0_4]),
+    ("applications::upgrade::volume::release_0_5", &[Release::V0_5]),
+    ("applications::upgrade::volume::release_0_6", &[Release::V0_6]),
+    ("applications::upgrade::volume::release_0_7", &[Release::V0_7]),
+    ("serial::upgrade::", &[Release::PREVIOUS]),
+    ("serial::upgrade::stored_data::", &Release::ALL),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.
@@ -407,7 +395,7 @@ mod tests {
             (Shard::Local, cluster_test("shipping::a")),
             (Shard::Applications, cluster_test("applications::recipes::a")),
             (Shard::Upgrades, cluster_test("applications::upgrade::a")),
-            (Shard::Upgrades, cluster_test("serial::upgrade::rollback::release_0_5::a")),
+            (Shard::Upgrades, cluster_test("serial::upgrade::stored_data::a")),
             (Shard::Infrastructure, cluster_test("installation::a")),
             (Shard::Guarantees, cluster_test("guarantees::new::a")),
             (Shard::RaftFaults, cluster_test("serial::group_faults::a")),

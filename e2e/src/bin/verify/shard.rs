@@ -17,7 +17,7 @@ pub(crate) enum Shard {
     RaftFaults,
     /// The other serial tests
     Faults,
-    /// Upgrades from earlier releases
+    /// Upgrades from the previous release and back, and the stored data of every release
     Upgrades,
     /// Handovers on the newest Kubernetes
     NewestKubernetes,

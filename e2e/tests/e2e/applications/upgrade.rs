@@ -1,7 +1,9 @@
-//! Opens the exports and `decree dev` directories that earlier releases write.
+//! Opens the exports and `decree dev` directories that earlier releases write, and runs a member of the previous release
+//! in a Raft group.
 
 mod endpoint;
 mod generators;
+mod leadership;
 mod project;
 mod release_0_2;
 mod release_0_3;

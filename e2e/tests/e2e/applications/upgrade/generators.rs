@@ -1,4 +1,4 @@
-//! Logs that earlier releases wrote with generators 1 to 6 replay with their values and their recorded calls, also once
+//! Logs that earlier releases wrote with generators 1 to 7 replay with their values and their recorded calls, also once
 //! the upstream's calls are routed and streamed.
 
 use std::collections::BTreeSet;
@@ -67,6 +67,18 @@ fn release_0_6_replays_with_generators_2_to_6_in_node() -> Result<()> {
 #[ignore = "needs release 0.6.0 and Python: cargo verify --full"]
 fn release_0_6_replays_with_generators_2_to_6_in_python() -> Result<()> {
     replay(Release::V0_6, &Project::create("Python", "python3", PYTHON)?, &[2, 3, 4, 5, 6])
+}
+
+#[test]
+#[ignore = "needs release 0.7.0 and Node: cargo verify --full"]
+fn release_0_7_replays_with_generator_7_in_node() -> Result<()> {
+    replay(Release::V0_7, &Project::create("Node", "node", NODE)?, &[7])
+}
+
+#[test]
+#[ignore = "needs release 0.7.0 and Python: cargo verify --full"]
+fn release_0_7_replays_with_generator_7_in_python() -> Result<()> {
+    replay(Release::V0_7, &Project::create("Python", "python3", PYTHON)?, &[7])
 }
 
 /// The release applies one command with each generator. This version then opens its directory and its export.

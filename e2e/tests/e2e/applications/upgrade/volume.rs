@@ -1,4 +1,4 @@
-//! Opens the exports and `decree dev` directories of releases 0.5.0 and 0.6.0, with a volume snapshot and a volume check.
+//! Opens the exports and `decree dev` directories of releases 0.5.0 to 0.7.0, with a volume snapshot and a volume check.
 //!
 //! The volume has a full-text index, which the hash covers in 0.5.0 and omits from protocol level 21.
 
@@ -52,6 +52,18 @@ fn release_0_6_opens_with_a_volume_and_a_handover() -> Result<()> {
     open_released_data(Release::V0_6, &["--handover"], hand_over)
 }
 
+#[test]
+#[ignore = "needs release 0.7.0 and Python: cargo verify --full"]
+fn release_0_7_opens_with_a_volume_snapshot_and_a_replay() -> Result<()> {
+    open_released_data(Release::V0_7, &[], restore_second_agent)
+}
+
+#[test]
+#[ignore = "needs release 0.7.0 and Python: cargo verify --full"]
+fn release_0_7_opens_with_a_volume_and_a_handover() -> Result<()> {
+    open_released_data(Release::V0_7, &["--handover"], hand_over)
+}
+
 /// `move_state` makes at least one copy load a new snapshot.
 fn open_released_data(
     release: Release,
@@ -71,6 +83,10 @@ fn open_released_data(
     project.run(&old, &["export", "--state-dir=original", "-o", "old.decree"])?;
     ensure!(session.interrupt()?, "the release did not stop cleanly");
 
+    // The changelog tells users to replace this spelling in their manifests. The stored data keeps it.
+    let manifest = std::fs::read_to_string(project.file("engine.json"))?;
+    let replaced = manifest.replace(r#""stateCheck":{"path":"volume"}"#, r#""volumeCheck":{}"#);
+    std::fs::write(project.file("engine.json"), replaced)?;
     project.run(&new, &["inspect", "old.decree"])?;
     project.run(&new, &["export", "--state-dir=original", "-o", "new.decree"])?;
     for (state, from) in [
