@@ -4,7 +4,7 @@
 //! | Path | Modules |
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`spelling`], [`json_pointer`] |
-//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
+//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`level`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`], [`rollout`], [`resync`] |
 //! | Sidecar to operator | [`heartbeat`], [`direct_call`], [`comparison`], [`pacing`], [`issuance`] |
@@ -32,6 +32,7 @@ pub mod issuance;
 pub mod json_order;
 pub mod json_pointer;
 pub mod key;
+pub mod level;
 mod media_type;
 pub mod member;
 pub mod origin;

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::entropy::EntropyKey;
 use crate::hook::route::Routes;
 use crate::key::{BASE_CONCURRENCY, Concurrency};
+use crate::level::LogCapability;
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
 use crate::receive::{Receive, ReceiveRule};
@@ -141,6 +142,12 @@ impl Settings {
     #[must_use]
     pub fn level(&self) -> u32 {
         self.level.unwrap_or(BASE_LEVEL)
+    }
+
+    /// Whether the log's protocol level has `capability`.
+    #[must_use]
+    pub fn has(&self, capability: LogCapability) -> bool {
+        capability.is_in(self.level())
     }
 
     /// The generator of `class`, if it is deterministic.
