@@ -28,6 +28,7 @@ use crate::log::failures::BlockedOperations;
 use crate::proposal::{self, Proposer, barrier};
 use crate::replica::{self, ApplicationHealth, Progress};
 use crate::telemetry::metrics::Metrics;
+use crate::util::buffer::BufferPool;
 
 mod features;
 pub(crate) mod lag;
@@ -65,6 +66,7 @@ struct Inner {
     config_updates: ConfigUpdates,
     shutdown: shutdown::Handle,
     metrics: Metrics,
+    buffers: BufferPool,
     probe: Probe,
     engine: watch::Sender<Option<Arc<Engine>>>,
     member: OnceLock<LocalMember>,
@@ -90,7 +92,7 @@ pub struct Heartbeats {
 impl Agent {
     /// Creates an agent that has no engine yet.
     #[must_use]
-    pub fn new(pod: Pod, config_updates: ConfigUpdates, metrics: Metrics) -> Self {
+    pub fn new(pod: Pod, config_updates: ConfigUpdates, metrics: Metrics, buffers: BufferPool) -> Self {
         Self(Arc::new(Inner {
             probe: Probe::new(pod.liveness.clone(), pod.ip.clone()),
             shutdown: shutdown::Handle::new(
@@ -100,6 +102,7 @@ impl Agent {
             pod,
             config_updates: config_updates.clone(),
             metrics,
+            buffers,
             engine: watch::Sender::new(None),
             member: OnceLock::new(),
             startup_trouble: watch::Sender::default(),
@@ -127,6 +130,11 @@ impl Agent {
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    /// The process-wide pool for responses and recorded calls.
+    pub(crate) fn buffers(&self) -> &BufferPool {
+        &self.0.buffers
     }
 
     /// The optional features.

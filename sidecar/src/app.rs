@@ -10,6 +10,8 @@ use decree_wire::command::{Command, Identity};
 use decree_wire::delivery::Place;
 use decree_wire::event_stream;
 
+use crate::util::buffer::BufferedBytes;
+
 pub mod classify;
 pub mod http;
 pub mod instance;
@@ -105,7 +107,7 @@ pub struct Outcome {
     /// End-to-end headers, in order, names in lower case, without `content-length`.
     pub headers: Vec<(String, Bytes)>,
     /// The body; empty if it was omitted.
-    pub body: Bytes,
+    pub body: BufferedBytes,
     /// Set if the body was too large to store. Identical responses yield the same value on every agent.
     pub omitted: Option<Omitted>,
 }

@@ -62,6 +62,8 @@ pub mod telemetry;
 mod upstream;
 mod util;
 
+pub use util::buffer::{BufferPool, BufferedBytes};
+
 #[doc(hidden)]
 pub mod fuzz;
 #[doc(hidden)]

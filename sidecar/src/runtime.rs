@@ -76,7 +76,7 @@ use crate::server::file_budget::FileBudget;
 use crate::server::listener::{Limits, serve, serve_scaled};
 use crate::server::{admin, api, proxy};
 use crate::telemetry::metrics::Metrics;
-use crate::util::buffer;
+use crate::util::buffer::BufferPool;
 use crate::util::task::erase;
 
 pub mod bootstrap;
@@ -159,9 +159,9 @@ pub async fn run(config: Config) -> Result<(), Error> {
     fd_limit::raise();
     fd_limit::warn_if_low();
     let Config { pod, places: locations } = config;
-    buffer::spool_to(&locations.state, locations.effective_state_limit());
+    let buffers = BufferPool::with_spool(&locations.state, locations.effective_state_limit());
     let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
-    let agent = Agent::new(pod, config_updates, Metrics::default());
+    let agent = Agent::new(pod, config_updates, Metrics::default(), buffers);
     let flushed = CancellationToken::new();
     let stopped = CancellationToken::new();
     let proxy_threads = ProxyThreads::start(locations.proxy_threads).map_err(Error::Threads)?;

@@ -36,6 +36,7 @@ use crate::replica::{
 use crate::snapshot::Snapshots;
 use crate::snapshot::settings::Settings;
 use crate::util::ambient;
+use crate::util::buffer::BufferPool;
 
 mod application;
 mod bucket;
@@ -171,7 +172,7 @@ impl Sidecar {
         let (mut journal, recovered) = Journal::open_directory(directory, "boot", pod, listening.as_ref())?;
         journal.crash_point = Some(journal_crashes);
         let endpoints = Arc::new(application::Endpoints(application.clone()));
-        let calls = Calls::new(log.clone(), pod.clone(), class.clone());
+        let calls = Calls::new(log.clone(), pod.clone(), class.clone(), BufferPool::default());
         let participant = Participant {
             agent: pod.clone(),
             uid: pod.clone(),

@@ -74,7 +74,7 @@ pub(crate) struct Application {
 }
 
 fn outcome(status: u16, body: Bytes) -> Outcome {
-    Outcome { status, headers: Vec::new(), body, omitted: None }
+    Outcome { status, headers: Vec::new(), body: body.into(), omitted: None }
 }
 
 impl Application {

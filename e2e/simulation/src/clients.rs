@@ -119,14 +119,16 @@ pub(crate) fn await_response(cluster: &mut Cluster, index: usize, position: Posi
             Resolution::Applied { outcome } => {
                 sidecar.acknowledge(position);
                 subscriptions::acknowledge(&mut world, class, position);
-                if world.scenario.hands_over(class) && expected.as_ref() == Some(&outcome.body) {
-                    handovers::acknowledge(&mut world, revision, position, outcome.body.clone());
+                let body = outcome.body.clone().into_bytes();
+                if world.scenario.hands_over(class) && expected.as_ref() == Some(&body) {
+                    handovers::acknowledge(&mut world, revision, position, body.clone());
                 }
-                expected.is_some() && is_response_at(&world, position, &outcome.body)
+                expected.is_some() && is_response_at(&world, position, &body)
             }
             Resolution::Duplicate { of, outcome: Some(outcome) } => {
-                let is_restored = world.damage[class].is_stored_outcome(*of, &outcome.body);
-                expected.is_none() && (is_restored || is_response_at(&world, *of, &outcome.body))
+                let body = outcome.body.clone().into_bytes();
+                let is_restored = world.damage[class].is_stored_outcome(*of, &body);
+                expected.is_none() && (is_restored || is_response_at(&world, *of, &body))
             }
             Resolution::Duplicate { .. } | Resolution::Skipped { .. } => expected.is_none(),
             // A restore moves the replica past its waiters.

@@ -58,10 +58,9 @@ impl Topic {
         for (position, outcome) in &events {
             let hash = world.models[class].hash_at(*position).unwrap_or_default();
             missing_writes::check_events(world, class, pod, simulation::now());
-            if (outcome.status == FAILED_WRITE
-                || outcome.body != response(&world.scenario.classes[class], hash))
-                && let Err(why) =
-                    world.damage[class].explain_event(pod, *position, &outcome.body, simulation::now())
+            let body = outcome.body.clone().into_bytes();
+            if (outcome.status == FAILED_WRITE || body != response(&world.scenario.classes[class], hash))
+                && let Err(why) = world.damage[class].explain_event(pod, *position, &body, simulation::now())
             {
                 world.fail(&format!("{pod} emitted a wrong event for position {position}, although {why}"));
             }

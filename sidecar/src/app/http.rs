@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome, request_summary};
 use crate::hook::Installed;
+use crate::util::buffer::{BufferPool, BufferedBytes};
 
 mod connection;
 mod events;
@@ -61,6 +62,7 @@ pub struct HttpApp {
     is_sibling: bool,
     credentials: Mutex<Selection>,
     live_responses: LiveResponses,
+    buffers: BufferPool,
 }
 
 /// What a client shares with its siblings.
@@ -95,12 +97,18 @@ impl HttpApp {
             is_sibling: false,
             credentials: Mutex::default(),
             live_responses: LiveResponses::default(),
+            buffers: BufferPool::default(),
         }
     }
 
     /// Announces streamed responses to `live_responses`, so that clients can read them as they arrive.
     pub(crate) fn with_live_responses(self, live_responses: LiveResponses) -> Self {
         Self { live_responses, ..self }
+    }
+
+    /// Collects responses in the buffers of this pool.
+    pub(crate) fn with_buffers(self, buffers: BufferPool) -> Self {
+        Self { buffers, ..self }
     }
 
     /// Replaces the settings, starting with the next call.
@@ -224,7 +232,7 @@ impl HttpApp {
         let (head, body) = response.into_parts();
         let status = head.status.as_u16();
         let headers = response::end_to_end(&head.headers);
-        let mut outcome = Outcome { status, headers, body: Bytes::new(), omitted: None };
+        let mut outcome = Outcome { status, headers, body: BufferedBytes::default(), omitted: None };
         if let Some(delivery) = delivery {
             request_summary::record(delivery.command, &mut outcome);
         }
@@ -233,7 +241,7 @@ impl HttpApp {
         {
             return Box::pin(self.read_stream(outcome, &head.headers, body, &**arbiter, delivery)).await;
         }
-        match response::body(body).await {
+        match response::body(body, &self.buffers).await {
             Ok((body, omitted)) => Ok(Outcome { body, omitted, ..outcome }),
             Err(error) => self.aborted(outcome, delivery, connection::describe(&error)),
         }
@@ -248,7 +256,7 @@ impl HttpApp {
         arbiter: &dyn StreamArbiter,
         delivery: Option<&Delivery<'_>>,
     ) -> Result<Outcome, String> {
-        let writer = BodyWriter::new();
+        let writer = BodyWriter::new(&self.buffers);
         let position = delivery.map(|delivery| delivery.place.position);
         let read = stream::read(headers, body, |data| writer.push(data), arbiter, position);
         let ended = match delivery {
@@ -401,6 +409,7 @@ impl App for HttpApp {
             is_sibling: true,
             credentials: Mutex::default(),
             live_responses: self.live_responses.clone(),
+            buffers: self.buffers.clone(),
         }))
     }
 

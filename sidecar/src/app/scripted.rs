@@ -116,7 +116,12 @@ impl ScriptedApp {
 }
 
 fn outcome_of(status: u16, body: Bytes) -> Outcome {
-    Outcome { status, headers: vec![("content-type".into(), "text/plain".into())], body, omitted: None }
+    Outcome {
+        status,
+        headers: vec![("content-type".into(), "text/plain".into())],
+        body: body.into(),
+        omitted: None,
+    }
 }
 
 #[async_trait]

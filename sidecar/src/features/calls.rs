@@ -40,7 +40,7 @@ use crate::protocol::calls::records::{CommandRecords, Lookup};
 use crate::protocol::calls::stream::StreamEnd;
 use crate::protocol::calls::{Recording, marked_position};
 use crate::protocol::note::CallId;
-use crate::util::buffer;
+use crate::util::buffer::BufferPool;
 
 mod abort;
 mod backtest;
@@ -101,10 +101,10 @@ impl Drop for RecordedDelivery {
 }
 
 impl Calls {
-    pub(crate) fn new(log: Arc<dyn Log>, agent: String, class: String) -> Arc<Self> {
+    pub(crate) fn new(log: Arc<dyn Log>, agent: String, class: String, buffers: BufferPool) -> Arc<Self> {
         Arc::new(Self {
             elections: Elections::new(agent),
-            lookahead: Lookahead::new(log, class),
+            lookahead: Lookahead::new(log, class, buffers),
             in_delivery: Mutex::default(),
             renewals: Renewals::default(),
             late: Mutex::default(),
@@ -234,7 +234,7 @@ message: format!(
             None => Box::pin(self.resolve(command, &pending, feed.as_ref(), &mut call_upstream)).await,
         };
         let mut result = match encoded {
-            Ok(encoded) => decode(encoded).await,
+            Ok(encoded) => decode(encoded, &self.lookahead.buffers).await,
             Err(error) => Err(error),
         };
         // This application waits for an end that the original did not wait for.
@@ -368,7 +368,8 @@ message: format!(
     }
 }
 
-async fn decode(encoded: Bytes) -> Result<RecordedResponse, Error> {
+async fn decode(encoded: Bytes, buffers: &BufferPool) -> Result<RecordedResponse, Error> {
     let size = message::decoded_size(&encoded);
-    buffer::process(size, move || RecordedResponse::decode(&encoded)).await.ok_or(Error::TooLarge)
+    let pool = buffers.clone();
+    buffers.process(size, move || RecordedResponse::decode(&encoded, &pool)).await.ok_or(Error::TooLarge)
 }

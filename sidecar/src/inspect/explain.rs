@@ -26,6 +26,7 @@ use crate::protocol::subscriptions::ledger::Ledger;
 use crate::protocol::subscriptions::record::{Record, Step};
 use crate::replica::log_index::weight;
 use crate::replica::{Decided, IdentityKey};
+use crate::util::buffer::BufferPool;
 
 /// The weight that is read after everything was found. Corrections and differing digests closely follow a record.
 const SETTLE_WEIGHT: u64 = 2048;
@@ -118,7 +119,7 @@ fn explain_entry(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
         if stored.entry.position == position {
             let decision = deciders.decide(stored)?;
             let ledger = deciders.state().map(|state| state.subscriptions.clone()).unwrap_or_default();
-            return Ok(!found.insert(Effects::new(decision, ledger)).is_complete());
+            return Ok(!found.insert(Effects::new(decision, ledger, &scan.facts.buffers)).is_complete());
         }
         let Some(effects) = &mut found else { return Ok(false) };
         effects.observe(&stored.entry);
@@ -160,7 +161,7 @@ struct Effects {
 }
 
 impl Effects {
-    fn new(decision: Decision, ledger: Ledger) -> Self {
+    fn new(decision: Decision, ledger: Ledger, buffers: &BufferPool) -> Self {
         let position = decision.entry.position;
         let mut outcomes = Outcomes::default();
         let mut transcripts = BTreeMap::new();
@@ -172,8 +173,10 @@ impl Effects {
                     .as_ref()
                     .map(|decided| CallSpan::of_class(&decided.settings.class))
                     .unwrap_or_default();
-                transcripts
-                    .insert(verdict.class.clone(), Transcript::new(verdict.class.clone(), position, span));
+                transcripts.insert(
+                    verdict.class.clone(),
+                    Transcript::new(verdict.class.clone(), position, span, buffers.clone()),
+                );
             }
         }
         let mut effects =
@@ -236,7 +239,8 @@ impl Effects {
             let calls =
                 transcript.map(|transcript| transcript.calls).unwrap_or_default().into_iter().map(|call| {
                     let (finished, encoded) = call.response.unzip();
-                    Call { started: Some(call.started), finished, ..shown::call(call.id, encoded.as_deref()) }
+                    let shown = shown::call(call.id, encoded.as_deref(), &scan.facts.buffers);
+                    Call { started: Some(call.started), finished, ..shown }
                 });
             let revision = status.and_then(|_| scan.source.revision(&class, position));
             let hands_over =

@@ -25,6 +25,7 @@ use crate::replica::log_index::LogIndex;
 use crate::replica::{IdentityKey, decode_window_record};
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::part::Part;
+use crate::util::buffer::BufferPool;
 use crate::util::task::spawn_blocking;
 
 /// An open export. It keeps about 100 bytes for each command in memory. Cheap to clone.
@@ -69,6 +70,7 @@ impl ExportFile {
             replicating: None,
             snapshots: spool.header.snapshots().to_vec(),
             index: Arc::default(),
+            buffers: BufferPool::default(),
         };
         let mut content = Content { spool, ids: Ids::default() };
         let ids = index(&Scan::new(&content, &facts));

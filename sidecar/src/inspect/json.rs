@@ -191,7 +191,7 @@ mod tests {
     fn an_outcome_has_its_headers_without_credentials() {
         let headers =
             [("location", "/a"), ("set-cookie", "id=abc")].map(|(name, value)| (name.into(), value.into()));
-        let response = Outcome { status: 201, headers: headers.into(), body: Bytes::new(), omitted: None };
+        let response = Outcome { status: 201, headers: headers.into(), body: "".into(), omitted: None };
         assert_eq!(
             outcome(&response)["headers"],
             json!([["location", "/a"], ["set-cookie", "id=<hidden:ba7816>"]])

@@ -28,6 +28,7 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::part::Part;
 use crate::snapshot::store::fetch;
+use crate::util::buffer::BufferPool;
 use crate::util::task::spawn_blocking;
 
 /// Applies separately to a request's wait for its turn and to its reads.
@@ -60,6 +61,7 @@ pub(crate) struct LiveAgent {
     pub(crate) retained_log: Option<Arc<dyn Log>>,
     pub(crate) journal: JournalReader,
     pub(crate) snapshots: Snapshots,
+    pub(crate) buffers: BufferPool,
 }
 
 impl LiveAgent {
@@ -147,7 +149,8 @@ impl LiveAgent {
         snapshots.retain(|manifest| self.snapshots.respects(manifest, &self.skips, &lineage));
         let class = Some(self.class.clone());
         let replicating = Some(self.replicating.clone());
-        Ok(Facts { positions, reach, lineage, origin, class, replicating, snapshots, index })
+        let buffers = self.buffers.clone();
+        Ok(Facts { positions, reach, lineage, origin, class, replicating, snapshots, index, buffers })
     }
 }
 

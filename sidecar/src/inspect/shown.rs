@@ -11,6 +11,7 @@ use crate::app::Outcome;
 use crate::mask;
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::note::CallId;
+use crate::util::buffer::BufferPool;
 use crate::util::readable::form::{self, FormField};
 use crate::util::readable::{self, MAX_DECOMPRESSED_BYTES, MAX_TEXT_BYTES, Readable};
 
@@ -160,13 +161,18 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
     });
 }
 
-pub(super) fn call(CallId { hash, occurrence }: CallId, encoded: Option<&[u8]>) -> Call {
-    let response = encoded.and_then(RecordedResponse::decode).map(|mut recorded| {
-        if recorded.end().is_failure() {
-            recorded.headers.push((header::ABORTED.into(), Bytes::from_static(b"true")));
-        }
-        Response::new(recorded.status, &recorded.headers, &recorded.body)
-    });
+pub(super) fn call(
+    CallId { hash, occurrence }: CallId,
+    encoded: Option<&[u8]>,
+    buffers: &BufferPool,
+) -> Call {
+    let response =
+        encoded.and_then(|encoded| RecordedResponse::decode(encoded, buffers)).map(|mut recorded| {
+            if recorded.end().is_failure() {
+                recorded.headers.push((header::ABORTED.into(), Bytes::from_static(b"true")));
+            }
+            Response::new(recorded.status, &recorded.headers, &recorded.body)
+        });
     Call { request_hash: hash, occurrence, response, ..Call::default() }
 }
 

@@ -16,6 +16,7 @@ use crate::replica::log_index::LogIndex;
 use crate::replica::{ActiveSettings, Decider, IdentityKey, LogState, Role};
 use crate::snapshot::manifest::{Lineage, Manifest};
 use crate::snapshot::part::Part;
+use crate::util::buffer::BufferPool;
 
 /// An engine's history. Every method may block, and enforces its own timeout.
 pub(super) trait Source {
@@ -59,6 +60,8 @@ pub(super) struct Facts {
     pub(super) replicating: Option<BTreeSet<String>>,
     pub(super) snapshots: Vec<Manifest>,
     pub(super) index: Arc<Mutex<LogIndex>>,
+    /// Holds the recorded responses that a scan reads.
+    pub(super) buffers: BufferPool,
 }
 
 /// What decides how far back a source reaches.

@@ -24,7 +24,7 @@ pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
             continue;
         };
         match read(scan, segment, position) {
-            Ok(Some(stored)) => add(story, class, stored),
+            Ok(Some(stored)) => add(scan, story, class, stored),
             Ok(None) => {}
             Err(error) => {
                 story.note_incomplete(format!("Cannot read the snapshot of class {class}: {error}."))
@@ -99,14 +99,18 @@ fn read(scan: &Scan<'_>, segment: &Segment, position: Position) -> Result<Option
     Ok(found)
 }
 
-fn add(story: &mut Story, class: &str, stored: StoredCommand) {
+fn add(scan: &Scan<'_>, story: &mut Story, class: &str, stored: StoredCommand) {
     if story.request.is_none() {
         story.found_in = FoundIn::Snapshot;
         story.time = Some(stored.log_time);
         shown::add_request(story, &stored.identity, &stored.command);
     }
     let status = stored.response.map(|response| response.fingerprint.status()).or(stored.aborted_status);
-    let calls = stored.calls.responses.into_iter().map(|(id, encoded)| shown::call(id, Some(&encoded[..])));
+    let calls = stored
+        .calls
+        .responses
+        .into_iter()
+        .map(|(id, encoded)| shown::call(id, Some(&encoded[..]), &scan.facts.buffers));
     let calls = shown::first_calls(story, calls);
     story.classes.push(ClassStory {
         aborted: stored.aborted_status.is_some(),

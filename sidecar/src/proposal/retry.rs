@@ -102,7 +102,7 @@ mod tests {
 
     fn outcome_of(command: &Command) -> Outcome {
         let headers = vec![("set-cookie".into(), "session=new".into())];
-        let mut outcome = Outcome { status: 200, headers, body: Bytes::new(), omitted: None };
+        let mut outcome = Outcome { status: 200, headers, body: "".into(), omitted: None };
         request_summary::record(command, &mut outcome);
         outcome
     }

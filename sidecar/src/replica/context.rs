@@ -17,6 +17,7 @@ use crate::app::instance::verdict::{Observation, Recovery, plan_recovery, verdic
 use crate::log::Log;
 use crate::scale::Scale;
 use crate::snapshot::volume::Volume;
+use crate::util::buffer::BufferPool;
 
 /// Settings that only some replicas have.
 #[derive(Debug, Default)]
@@ -33,6 +34,8 @@ pub(crate) struct Options {
     pub(crate) starts_now: bool,
     /// Follows the class's `concurrency`, and limits the overlap to what the sidecar's resources allow.
     pub(crate) scale: Scale,
+    /// Holds the outcomes that are read from the journal. While it is short of space, fewer commands overlap.
+    pub(crate) buffers: BufferPool,
 }
 
 impl Options {

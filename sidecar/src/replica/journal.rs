@@ -31,6 +31,7 @@ use super::schema::{
 };
 use crate::protocol::pacing::Pacing;
 use crate::protocol::subscriptions::ledger::Ledger;
+use crate::util::buffer::BufferPool;
 use crate::util::file_lock::FileLock;
 
 pub(crate) mod crash;
@@ -266,6 +267,11 @@ impl Journal {
             }
         }
         Ok(None)
+    }
+
+    /// Reads large rows into the buffers of this pool from now on.
+    pub(super) fn read_into(&self, buffers: BufferPool) {
+        self.store.rows.write().buffers = buffers;
     }
 
     /// The result of the command at `position`, if it is retained.

@@ -74,6 +74,7 @@ impl Replica {
         if recovered.intent.is_none() && recovered.unreadable_intent {
             recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
         }
+        journal.read_into(wiring.options.buffers.clone());
         let (state, writers) = ReplicaState::new(journal, detector, config.skips.clone());
         let has_volume = wiring.snapshots.as_ref().is_some_and(|access| access.volume.is_some());
         let keeps_files = has_volume || config.restart == Restart::Pod;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::app::instance::{self, verdict};
 use crate::app::{Omitted, Outcome};
 use crate::log::EntryFingerprint;
+use crate::util::buffer::BufferedBytes;
 
 /// The replica's checkpoint. Written atomically with each entry's other changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -386,9 +387,10 @@ impl ApplyResult {
     }
 
     /// Returns `None` for corrupt data or an unknown format.
-    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(row: BufferedBytes) -> Option<Self> {
+        let mut bytes = row.clone().into_bytes();
         match bytes.try_get_u8().ok()? {
-            0 => decode_outcome(&mut bytes).map(Self::Applied),
+            0 => decode_outcome(&mut bytes, &row).map(Self::Applied),
             1 => Some(Self::Duplicate(Position(bytes.try_get_u64().ok()?))),
             2 => Some(Self::Reused(Position(bytes.try_get_u64().ok()?))),
             3 => String::from_utf8(bytes.to_vec()).ok().map(Self::Void),
@@ -414,7 +416,8 @@ fn encode_outcome_head(outcome: &Outcome, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_outcome(bytes: &mut Bytes) -> Option<Outcome> {
+/// `bytes` are the unread end of `row`.
+fn decode_outcome(bytes: &mut Bytes, row: &BufferedBytes) -> Option<Outcome> {
     let status = bytes.try_get_u16().ok()?;
     let omitted = match bytes.try_get_u8().ok()? {
         0 => None,
@@ -430,7 +433,7 @@ fn decode_outcome(bytes: &mut Bytes) -> Option<Outcome> {
         let name = part(bytes)?;
         headers.push((String::from_utf8(name.to_vec()).ok()?, part(bytes)?));
     }
-    Some(Outcome { status, headers, body: bytes.clone(), omitted })
+    Some(Outcome { status, headers, body: row.slice(row.len() - bytes.len()..), omitted })
 }
 
 fn part(bytes: &mut Bytes) -> Option<Bytes> {
@@ -522,7 +525,7 @@ mod tests {
         let outcome = Outcome {
             status: 404,
             headers: vec![("x-a".into(), Bytes::from_static(b"\xff")), ("x-b".into(), Bytes::new())],
-            body: Bytes::from_static(b"body"),
+            body: "body".into(),
             omitted: Some(Omitted { bytes: 9, sha256: [7; 32] }),
         };
         let plain = Outcome { omitted: None, headers: vec![], ..outcome.clone() };
@@ -536,7 +539,7 @@ mod tests {
         ] {
             assert_eq!(ApplyResult::decode(result.encode().into()), Some(result));
         }
-        assert_eq!(ApplyResult::decode(Bytes::from_static(&[0, 1])), None);
-        assert_eq!(ApplyResult::decode(Bytes::from_static(&[9])), None);
+        assert_eq!(ApplyResult::decode(vec![0, 1].into()), None);
+        assert_eq!(ApplyResult::decode(vec![9].into()), None);
     }
 }

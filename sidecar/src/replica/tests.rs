@@ -16,6 +16,7 @@ use crate::features::event_wiring;
 use crate::features::events::Events;
 use crate::features::subscriptions::Subscriptions;
 use crate::log::memory::MemoryLog;
+use crate::util::buffer::BufferPool;
 
 #[tokio::test]
 async fn a_backtest_does_not_follow_the_subscriptions() {
@@ -48,8 +49,9 @@ async fn a_backtest_does_not_follow_the_subscriptions() {
     for is_backtest in [true, false] {
         let subscriptions = Subscriptions::default();
         let mut wiring = event_wiring(&Events::default(), &subscriptions);
-        let budget = Calls::new(Arc::new(MemoryLog::new()), String::new(), String::new())
-            .start_backtest(Default::default());
+        let budget =
+            Calls::new(Arc::new(MemoryLog::new()), String::new(), String::new(), BufferPool::default())
+                .start_backtest(Default::default());
         let backtest = Backtest { file: folder.path().join("outcomes"), class: Default::default() };
         if is_backtest {
             OutcomeFile::new(backtest, budget, None).attach(&mut wiring);

@@ -101,7 +101,11 @@ pub async fn run(
     let document = agent.document().unwrap_or(document);
     let log = features::open_import(&agent, &document, &class, log);
     let live_responses = agent.features().live_responses.clone();
-    let app = Arc::new(HttpApp::new(app_settings(&agent, &class)).with_live_responses(live_responses));
+    let app = Arc::new(
+        HttpApp::new(app_settings(&agent, &class))
+            .with_live_responses(live_responses)
+            .with_buffers(agent.buffers().clone()),
+    );
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
         app.require_hook(hook, locations.api);
     }

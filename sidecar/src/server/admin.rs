@@ -99,7 +99,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
             if let Some(member) = agent.member() {
                 health::register_member(registry, member);
             }
-            health::register_buffers(registry);
+            health::register_buffers(registry, agent.buffers());
             health::register_troubles(registry, agent.troubles());
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);

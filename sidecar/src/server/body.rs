@@ -19,7 +19,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::proposal::MAX_PAYLOAD;
 use crate::server::problem::Problem;
-use crate::util::buffer;
+use crate::server::response::Spooled;
+use crate::util::buffer::{self, BufferedBytes};
 use crate::util::byte_pool::Share;
 
 mod large;
@@ -226,7 +227,10 @@ impl BodyBudget {
         };
         let (mut parts, body) = response.into_parts();
         let body = body.collect().await.map_err(|error| Problem::unavailable(error.to_string()))?.to_bytes();
-        let body = self.reserve_bytes(body).ok_or_else(|| response_budget_exceeded(&parts.headers))?;
+        let is_spooled = parts.extensions.get::<Spooled>().is_some();
+        let body = self
+            .reserve_response_bytes(body, is_spooled)
+            .ok_or_else(|| response_budget_exceeded(&parts.headers))?;
         parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
         let chunks = chunks(body).map(Ok::<_, Infallible>);
         Ok(Response::from_parts(parts, Body::from_stream(stream::iter(chunks))))
@@ -234,11 +238,16 @@ impl BodyBudget {
 
     /// Counts part of a response against the budget until its last slice is dropped. Returns `None` if the budget is
     /// exhausted.
-    pub(crate) fn reserve_bytes(&self, bytes: Bytes) -> Option<Bytes> {
+    pub(crate) fn reserve_bytes(&self, bytes: BufferedBytes) -> Option<Bytes> {
+        let is_spooled = bytes.is_spooled();
+        self.reserve_response_bytes(bytes.into_bytes(), is_spooled)
+    }
+
+    fn reserve_response_bytes(&self, bytes: Bytes, is_spooled: bool) -> Option<Bytes> {
         if bytes.len() as u64 <= SMALL_RESPONSE_BYTES {
             return Some(bytes);
         }
-        let budget = if buffer::is_spooled(&bytes) { &self.spooled_responses } else { &self.responses };
+        let budget = if is_spooled { &self.spooled_responses } else { &self.responses };
         let permit = try_acquire(budget, bytes.len())?;
         Some(Bytes::from_owner(Budgeted { bytes, _permit: Some(permit) }))
     }
@@ -279,6 +288,10 @@ mod tests {
     use axum::response::IntoResponse;
 
     use super::*;
+    use crate::app::Outcome;
+    use crate::proposal::ProposalResponse;
+    use crate::server::response::respond;
+    use crate::util::buffer::BufferPool;
 
     fn response(bytes: usize) -> Response {
         Response::new(Body::from(vec![b'x'; bytes]))
@@ -296,6 +309,26 @@ mod tests {
         }
         assert_eq!(first.into_body().collect().await.unwrap().to_bytes().len(), 8 << 20);
         assert!(budget.reserve_response(response(8 << 20)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_spooled_outcome_does_not_count_against_the_memory_budget() {
+        let folder = tempfile::tempdir().unwrap();
+        let buffers = BufferPool::with_spool(folder.path(), None);
+        let [in_memory, spooled] = [(); 2].map(|()| {
+            let mut buffer = buffers.buffer();
+            buffer.push(&vec![b'x'; 8 << 20]);
+            buffer.freeze()
+        });
+        let budget = BodyBudget::default();
+        let _waiting = budget.reserve_response(response(8 << 20)).await.unwrap();
+        for (body, fits) in [(in_memory, false), (spooled, true)] {
+            assert_eq!(budget.reserve_bytes(body.clone()).is_some(), fits);
+            let outcome = Some(Outcome { status: 200, headers: Vec::new(), body, omitted: None });
+            let result =
+                ProposalResponse { id: "a".into(), position: Position(1), duplicate: false, outcome };
+            assert_eq!(budget.reserve_response(respond(result)).await.is_ok(), fits);
+        }
     }
 
     #[tokio::test]

@@ -26,6 +26,10 @@ const ID_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 /// Time for the status and the events to be sent before a response is aborted.
 const ABORT_DELAY: Duration = Duration::from_millis(100);
 
+/// Marks a response whose body is in the spool.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Spooled;
+
 /// Response body for a client that waited only for the commit.
 #[derive(Serialize)]
 struct AcceptedBody<'a> {
@@ -68,11 +72,15 @@ pub(super) async fn abort() -> io::Result<Bytes> {
 }
 
 fn outcome_response(outcome: Outcome) -> Response {
+    let is_spooled = outcome.body.is_spooled();
     let body = match outcome.is_incomplete() {
-        true => Body::from_stream(stream::iter([Ok(outcome.body)]).chain(stream::once(abort()))),
-        false => Body::from(outcome.body),
+        true => Body::from_stream(stream::iter([Ok(outcome.body.into_bytes())]).chain(stream::once(abort()))),
+        false => Body::from(outcome.body.into_bytes()),
     };
     let mut response = Response::new(body);
+    if is_spooled {
+        response.extensions_mut().insert(Spooled);
+    }
     // A 1xx status is not a final response, so treat it as an application failure.
     let status = StatusCode::from_u16(outcome.status).ok().filter(|status| !status.is_informational());
     *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);

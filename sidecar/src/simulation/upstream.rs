@@ -11,6 +11,7 @@ use futures::{StreamExt, stream};
 use crate::features::calls::{self, Calls, StreamFeed, UpstreamResponse, UpstreamStream};
 use crate::protocol::calls::message::{RecordedResponse, RequestHash};
 use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
+use crate::util::buffer::BufferPool;
 
 /// A sidecar's endpoint for recorded calls.
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ impl RecordedUpstreams {
                 Err(status) => failure(status).into(),
             }
         };
-        let (feed, reader) = StreamFeed::new();
+        let (feed, reader) = StreamFeed::new(&BufferPool::default());
         let reading = async {
             let Some((_, mut units)) = reader.begin().await else { return };
             while let Some(line) = units.next().await {
@@ -118,5 +119,5 @@ fn lines(body: Box<dyn StreamBody>) -> UpstreamResponse {
         Some((chunk.map_err(|_| failure(502)), body))
     });
     let head = StreamHead { status: 200, headers: Vec::new(), unit: Unit::Line };
-    UpstreamResponse::Stream(UpstreamStream::new(head, chunks.boxed()))
+    UpstreamResponse::Stream(UpstreamStream::new(head, chunks.boxed(), &BufferPool::default()))
 }

@@ -1,17 +1,17 @@
 //! Buffers for bodies that the sidecar cannot refuse or delay: the application's responses, and recorded calls.
 //!
-//! Their number follows the class's concurrency, and each can have megabytes. So all large buffers share one budget of
-//! memory, and those that do not fit go to the [`spool`]. Either kind ends as [`Bytes`], so no reader needs to know which
-//! it has.
+//! Their number follows the class's concurrency, and each can have megabytes. So all large buffers share the memory budget
+//! of the agent's [`BufferPool`], and those that do not fit go to its [`spool`]. Either kind ends as [`BufferedBytes`],
+//! which readers use as a slice.
 //!
 //! Pressure in one pod must not change an outcome, so a write to a buffer never fails. If the spool cannot take it, it
-//! exceeds the budget instead, and [`is_short`] keeps further commands from starting. At worst the sidecar is killed for
-//! its memory, and the pod is rebuilt as after any crash.
+//! exceeds the budget instead, and [`BufferPool::is_short`] keeps further commands from starting. At worst the sidecar is
+//! killed for its memory, and the pod is rebuilt as after any crash.
 
 use std::io;
 use std::ops::Deref;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -19,10 +19,12 @@ use tokio::sync::Semaphore;
 
 use super::ambient::spawn_blocking;
 
+mod buffered_bytes;
 mod spool;
 #[cfg(test)]
 mod tests;
 
+pub use buffered_bytes::BufferedBytes;
 use spool::{Spool, SpoolFile};
 
 /// Total size of the large buffers in memory.
@@ -34,16 +36,18 @@ const INLINE_BYTES: usize = 256 << 10;
 /// The threads that work on large buffers at a time. Raft needs the rest of the blocking pool.
 const WORKERS: usize = 2;
 
-/// Memory belongs to the process, and so does its budget.
-static POOL: Pool = Pool::new(MEMORY_BUDGET);
+/// Creates buffers, and counts their memory and disk space. Clones share the budget.
+///
+/// The default has no spool, so every buffer stays in memory. Tools and the simulation use it.
+#[derive(Clone, Debug)]
+pub struct BufferPool(Arc<Shared>);
 
 #[derive(Debug)]
-struct Pool {
+struct Shared {
     budget: usize,
     in_memory: AtomicUsize,
-    /// Unset in tools and in the simulation, where every buffer stays in memory.
-    spool: OnceLock<Spool>,
-    workers: Semaphore,
+    spool: Option<Arc<Spool>>,
+    workers: Arc<Semaphore>,
 }
 
 /// The size of all large buffers, in bytes.
@@ -53,60 +57,54 @@ pub(crate) struct Usage {
     pub(crate) spooled: usize,
 }
 
-/// Spools buffers to `folder` from now on. `limit` is the size limit of its volume. Only the first call has an effect.
-pub(crate) fn spool_to(folder: &Path, limit: Option<u64>) {
-    POOL.spool_to(folder, limit);
+impl Default for BufferPool {
+    fn default() -> Self {
+        Self::new(MEMORY_BUDGET, None)
+    }
 }
 
-/// Whether the commands in flight should finish before more are started.
-pub(crate) fn is_short() -> bool {
-    POOL.is_short()
-}
-
-/// Whether `bytes` are part of a buffer in the spool.
-pub(crate) fn is_spooled(bytes: &[u8]) -> bool {
-    POOL.spool.get().is_some_and(|spool| spool.contains(bytes))
-}
-
-pub(crate) fn usage() -> Usage {
-    POOL.usage()
-}
-
-/// Runs `work`, which reads or writes about `size` bytes of buffers. Large ones get another thread, because the main
-/// thread also runs Raft.
-pub(crate) async fn process<T: Send + 'static>(size: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-    if size <= INLINE_BYTES { work() } else { Box::pin(POOL.offload(work)).await }
-}
-
-impl Pool {
-    const fn new(budget: usize) -> Self {
-        Self {
-            budget,
-            in_memory: AtomicUsize::new(0),
-            spool: OnceLock::new(),
-            workers: Semaphore::const_new(WORKERS),
-        }
+impl BufferPool {
+    /// Creates a pool that spools to `folder`. `limit` is the size limit of its volume.
+    pub(crate) fn with_spool(folder: &Path, limit: Option<u64>) -> Self {
+        Self::new(MEMORY_BUDGET, Some(Spool::start(folder, limit)))
     }
 
-    fn spool_to(&'static self, folder: &Path, limit: Option<u64>) {
-        self.spool.get_or_init(|| Spool::new(folder, limit)).start();
+    fn new(budget: usize, spool: Option<Arc<Spool>>) -> Self {
+        let workers = Arc::new(Semaphore::new(WORKERS));
+        Self(Arc::new(Shared { budget, in_memory: AtomicUsize::new(0), spool, workers }))
     }
 
-    fn is_short(&self) -> bool {
-        let Some(spool) = self.spool.get() else { return false };
-        self.in_memory.load(Ordering::Relaxed) > self.budget || spool.is_half_full()
+    /// Creates an empty buffer.
+    pub(crate) fn buffer(&self) -> Buffer {
+        Buffer { pool: self.clone(), memory: Vec::new(), counted: 0, file: None }
     }
 
-    fn usage(&self) -> Usage {
-        let spooled = self.spool.get().map_or(0, Spool::used);
-        Usage { in_memory: self.in_memory.load(Ordering::Relaxed), spooled }
+    /// Whether the commands in flight should finish before more are started.
+    pub(crate) fn is_short(&self) -> bool {
+        let Some(spool) = &self.0.spool else { return false };
+        self.0.in_memory.load(Ordering::Relaxed) > self.0.budget || spool.is_half_full()
     }
 
-    async fn offload<T: Send + 'static>(&'static self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        if self.spool.get().is_none() {
+    pub(crate) fn usage(&self) -> Usage {
+        let spooled = self.0.spool.as_deref().map_or(0, Spool::used);
+        Usage { in_memory: self.0.in_memory.load(Ordering::Relaxed), spooled }
+    }
+
+    /// Runs `work`, which reads or writes about `size` bytes of buffers. Large ones get another thread, because the main
+    /// thread also runs Raft.
+    pub(crate) async fn process<T: Send + 'static>(
+        &self,
+        size: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        if size <= INLINE_BYTES { work() } else { Box::pin(self.offload(work)).await }
+    }
+
+    async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        if self.0.spool.is_none() {
             return work();
         }
-        let permit = self.workers.acquire().await;
+        let permit = Arc::clone(&self.0.workers).acquire_owned().await;
         let work = move || {
             let _permit = permit;
             work()
@@ -123,7 +121,7 @@ impl Pool {
 /// Bytes that can only grow. Beyond the budget, its methods may wait for the disk.
 #[derive(Debug)]
 pub(crate) struct Buffer {
-    pool: &'static Pool,
+    pool: BufferPool,
     /// Empty while there is a file.
     memory: Vec<u8>,
     /// What `memory` counts toward the budget.
@@ -131,15 +129,15 @@ pub(crate) struct Buffer {
     file: Option<SpoolFile>,
 }
 
-impl Default for Buffer {
-    fn default() -> Self {
-        Self::in_pool(&POOL)
-    }
-}
-
 impl Buffer {
-    fn in_pool(pool: &'static Pool) -> Self {
-        Self { pool, memory: Vec::new(), counted: 0, file: None }
+    pub(crate) fn pool(&self) -> &BufferPool {
+        &self.pool
+    }
+
+    /// Moves the content to another buffer, and leaves this one empty.
+    pub(crate) fn take(&mut self) -> Self {
+        let empty = self.pool.buffer();
+        std::mem::replace(self, empty)
     }
 
     /// Makes room for `additional` bytes.
@@ -166,7 +164,7 @@ impl Buffer {
         if self.try_reserve_memory(data.len()) {
             return self.memory.extend_from_slice(&data);
         }
-        let mut buffer = std::mem::replace(self, Self::in_pool(self.pool));
+        let mut buffer = self.take();
         let push = move || {
             buffer.push(&data);
             buffer
@@ -175,7 +173,7 @@ impl Buffer {
     }
 
     /// The content, which stays counted until its last slice is dropped.
-    pub(crate) fn freeze(mut self) -> Bytes {
+    pub(crate) fn freeze(mut self) -> BufferedBytes {
         if let Some(file) = &mut self.file {
             file.close();
         } else if self.counted == 0 {
@@ -184,7 +182,8 @@ impl Buffer {
             self.memory.shrink_to_fit();
             self.count(self.memory.len());
         }
-        Bytes::from_owner(self)
+        let is_spooled = self.file.is_some();
+        BufferedBytes::new(Bytes::from_owner(self), is_spooled)
     }
 
     /// Returns `false` if the buffer is in the spool, or would exceed the budget.
@@ -198,8 +197,8 @@ impl Buffer {
         let capacity = self.next_capacity(additional);
         if capacity > SMALL_BYTES {
             let added = capacity - self.counted;
-            let fits = |used: usize| Some(used + added).filter(|used| *used <= self.pool.budget);
-            if self.pool.in_memory.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_err() {
+            let fits = |used: usize| Some(used + added).filter(|used| *used <= self.pool.0.budget);
+            if self.pool.0.in_memory.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_err() {
                 return false;
             }
             self.counted = capacity;
@@ -216,7 +215,7 @@ impl Buffer {
 
     fn move_to_spool(&mut self, additional: usize) {
         let size = self.memory.len() + additional;
-        let mut file = self.pool.spool.get().and_then(|spool| spool.create(size));
+        let mut file = self.pool.0.spool.as_ref().and_then(|spool| spool.create(size));
         if file.as_mut().is_some_and(|file| file.append(&self.memory)) {
             self.file = file;
             self.memory = Vec::new();
@@ -234,9 +233,9 @@ impl Buffer {
     fn count(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.counted, bytes);
         if bytes > before {
-            self.pool.in_memory.fetch_add(bytes - before, Ordering::Relaxed);
+            self.pool.0.in_memory.fetch_add(bytes - before, Ordering::Relaxed);
         } else if bytes < before {
-            self.pool.in_memory.fetch_sub(before - bytes, Ordering::Relaxed);
+            self.pool.0.in_memory.fetch_sub(before - bytes, Ordering::Relaxed);
         }
     }
 }

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::memory::MemoryLog;
@@ -55,7 +54,7 @@ impl App for LineApp {
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let mut lines = OpenOptions::new().create(true).append(true).open(&self.0).unwrap();
         writeln!(lines, "{}", delivery.place.position).unwrap();
-        Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(vec![b'x'; 500]), omitted: None })
+        Ok(Outcome { status: 200, headers: vec![], body: vec![b'x'; 500].into(), omitted: None })
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {

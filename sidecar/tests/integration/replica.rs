@@ -31,7 +31,7 @@ use crate::support::agent::{World, command, identity, settings};
 
 fn applied(resolution: Resolution) -> (u16, Bytes) {
     let Resolution::Applied { outcome } = resolution else { panic!("{resolution:?}") };
-    (outcome.status, outcome.body)
+    (outcome.status, outcome.body.into_bytes())
 }
 
 #[tokio::test(start_paused = true)]

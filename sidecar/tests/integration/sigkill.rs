@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::memory::MemoryLog;
@@ -42,7 +41,7 @@ impl App for LineApp {
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let line = format!("{}\n", delivery.place.position);
         (&self.0).write_all(line.as_bytes()).unwrap();
-        Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(line), omitted: None })
+        Ok(Outcome { status: 200, headers: vec![], body: line.into(), omitted: None })
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {

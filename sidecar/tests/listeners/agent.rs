@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_sidecar::BufferPool;
 use decree_sidecar::agent::Agent;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
@@ -126,7 +127,7 @@ async fn start_listeners_with_limits(
         linger_seconds: 0,
         ip: "127.0.0.1".into(),
     };
-    let agent = Agent::new(pod, config_updates, Metrics::default());
+    let agent = Agent::new(pod, config_updates, Metrics::default(), BufferPool::default());
     let stop = CancellationToken::new();
     tokio::spawn(watch.run(stop.clone()));
     let budget = BodyBudget::default();

@@ -69,13 +69,6 @@ impl AsRef<[u8]> for MappedFile {
 }
 
 impl Mapping {
-    /// The addresses that it covers.
-    #[must_use]
-    pub fn addresses(&self) -> std::ops::Range<usize> {
-        let start = self.0.as_ptr().addr();
-        start..start + self.0.len()
-    }
-
     /// Removes its pages from the process's resident set.
     pub fn release_pages(&self) {
         // SAFETY: the mapping is shared and read-only, so a later access gets the same bytes from the file.

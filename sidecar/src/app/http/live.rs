@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::response::Collector;
 use crate::app::classify::{DeliveryMode, Disposition, classify};
 use crate::app::{Delivery, Omitted, Outcome, request_summary};
+use crate::util::buffer::{BufferPool, BufferedBytes};
 
 /// A response that ends within this time is returned whole. Many servers omit the length of every response.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(50);
@@ -151,8 +152,8 @@ impl State {
 }
 
 impl BodyWriter {
-    pub(super) fn new() -> Self {
-        Self(watch::Sender::new(State::Receiving(Collector::default())))
+    pub(super) fn new(buffers: &BufferPool) -> Self {
+        Self(watch::Sender::new(State::Receiving(Collector::new(buffers))))
     }
 
     pub(super) fn push(&self, data: &[u8]) {
@@ -164,7 +165,7 @@ impl BodyWriter {
     }
 
     /// Returns the body, or its length and hash if it is too large to keep.
-    pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
+    pub(super) fn finish(self) -> (BufferedBytes, Option<Omitted>) {
         match self.0.send_replace(State::Received) {
             State::Receiving(collector) => collector.finish(),
             State::Received | State::Aborted { .. } | State::Lost => Default::default(),
@@ -172,7 +173,7 @@ impl BodyWriter {
     }
 
     /// Fails the readers, and returns the body so far. It is empty if it is too large to keep.
-    pub(super) fn abort(self) -> Bytes {
+    pub(super) fn abort(self) -> BufferedBytes {
         let aborted = {
             let state = self.0.borrow();
             let body = state.buffer().unwrap_or_default();
@@ -181,7 +182,7 @@ impl BodyWriter {
         };
         match self.0.send_replace(aborted) {
             State::Receiving(collector) => collector.finish().0,
-            State::Received | State::Aborted { .. } | State::Lost => Bytes::new(),
+            State::Received | State::Aborted { .. } | State::Lost => BufferedBytes::default(),
         }
     }
 }
@@ -213,7 +214,7 @@ mod tests {
             identity: &Identity { source: "s".into(), id: "a".into() },
             place: Place { incarnation: &Incarnation("i".into()), position: Position(7), log_time: 0 },
         };
-        let head = Outcome { status, headers: vec![], body: Bytes::new(), omitted: None };
+        let head = Outcome { status, headers: vec![], body: "".into(), omitted: None };
         tokio::select! {
             live = timeout(limit, responses.wait_for(Position(position), id)) => live.ok(),
             never = responses.announce(&delivery, &head, writer, limit) => never,
@@ -222,7 +223,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_proposer_gets_a_response_and_only_one_that_is_not_retried() {
-        let writer = BodyWriter::new();
+        let writer = BodyWriter::new(&BufferPool::default());
         for (status, expected) in
             [(200, true), (500, true), (401, false), (408, false), (429, false), (503, false)]
         {
@@ -235,7 +236,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_reader_starts_at_the_first_byte_and_learns_how_the_delivery_ended() {
         for is_finished in [true, false] {
-            let writer = BodyWriter::new();
+            let writer = BodyWriter::new(&BufferPool::default());
             writer.push(b"ab");
             let mut body = announced(200, &writer, 7, "a").await.unwrap().body;
             assert_eq!(body.read(0).await.unwrap(), "ab");
@@ -259,8 +260,8 @@ mod tests {
                 identity: &Identity { source: "s".into(), id: "a".into() },
                 place: Place { incarnation: &Incarnation("i".into()), position, log_time: 0 },
             };
-            let head = Outcome { status: 200, headers: vec![], body: Bytes::new(), omitted: None };
-            let writer = BodyWriter::new();
+            let head = Outcome { status: 200, headers: vec![], body: "".into(), omitted: None };
+            let writer = BodyWriter::new(&BufferPool::default());
             writer.push(position.0.to_string().as_bytes());
             timeout(limit, responses.announce::<()>(&delivery, &head, &writer, limit)).await.unwrap_err();
             writer
@@ -277,7 +278,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reading_ends_when_the_body_is_too_large_to_keep() {
-        let writer = BodyWriter::new();
+        let writer = BodyWriter::new(&BufferPool::default());
         let mut body = announced(200, &writer, 7, "a").await.unwrap().body;
         writer.push(&vec![0; BODY_LIMIT]);
         assert_eq!(body.read(0).await.unwrap().len(), CHUNK_BYTES);
@@ -287,7 +288,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reader_gets_the_last_bytes_of_an_aborted_body() {
-        let writer = BodyWriter::new();
+        let writer = BodyWriter::new(&BufferPool::default());
         let mut body = announced(200, &writer, 7, "a").await.unwrap().body;
         writer.push(&vec![0; CHUNK_BYTES]);
         writer.push(b"error");

@@ -10,7 +10,7 @@ use hyper::body::Body;
 use sha2::{Digest, Sha256};
 
 use crate::app::{Omitted, request_summary};
-use crate::util::buffer::Buffer;
+use crate::util::buffer::{Buffer, BufferPool, BufferedBytes};
 
 /// Largest body that is stored. A larger one is reduced to its length and hash, identically on every agent.
 pub(super) const BODY_LIMIT: usize = 8 << 20;
@@ -48,19 +48,23 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
 }
 
 /// Collects a body, or only its length and hash if it exceeds [`BODY_LIMIT`].
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Collector {
     buffer: Buffer,
     omitted: Option<(u64, Sha256)>,
 }
 
 impl Collector {
+    pub(super) fn new(buffers: &BufferPool) -> Self {
+        Self { buffer: buffers.buffer(), omitted: None }
+    }
+
     pub(super) fn push(&mut self, data: &[u8]) {
         if let Some((bytes, hash)) = &mut self.omitted {
             *bytes += data.len() as u64;
             hash.update(data);
         } else if self.buffer.len() + data.len() > BODY_LIMIT {
-            let buffer = std::mem::take(&mut self.buffer);
+            let buffer = self.buffer.take();
             let hash = Sha256::new().chain_update(&buffer[..]).chain_update(data);
             self.omitted = Some(((buffer.len() + data.len()) as u64, hash));
         } else {
@@ -73,7 +77,7 @@ impl Collector {
         self.omitted.is_none().then_some(&self.buffer[..])
     }
 
-    pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
+    pub(super) fn finish(self) -> (BufferedBytes, Option<Omitted>) {
         (
             self.buffer.freeze(),
             self.omitted.map(|(bytes, hash)| Omitted { bytes, sha256: hash.finalize().into() }),
@@ -82,11 +86,14 @@ impl Collector {
 }
 
 /// Reads the whole body. Returns it, or its length and hash if it exceeds [`BODY_LIMIT`].
-pub(super) async fn body<B>(mut body: B) -> Result<(Bytes, Option<Omitted>), B::Error>
+pub(super) async fn body<B>(
+    mut body: B,
+    buffers: &BufferPool,
+) -> Result<(BufferedBytes, Option<Omitted>), B::Error>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let mut out = Collector::default();
+    let mut out = Collector::new(buffers);
     if let Some(length) = body.size_hint().exact().filter(|length| *length <= BODY_LIMIT as u64) {
         out.buffer.reserve(length as usize);
     }
@@ -122,11 +129,15 @@ mod tests {
 
     #[tokio::test]
     async fn an_oversized_body_is_replaced_by_its_length_and_hash() {
+        let buffers = BufferPool::default();
         let small = Bytes::from(vec![1; BODY_LIMIT]);
-        assert_eq!(body(Full::new(small.clone())).await.unwrap(), (small, None));
+        assert_eq!(body(Full::new(small.clone()), &buffers).await.unwrap(), (small.into(), None));
         let large = Bytes::from(vec![1; BODY_LIMIT + 1]);
         let sha256 = Sha256::digest(&large).into();
         let omitted = Omitted { bytes: BODY_LIMIT as u64 + 1, sha256 };
-        assert_eq!(body(Full::new(large)).await.unwrap(), (Bytes::new(), Some(omitted)));
+        assert_eq!(
+            body(Full::new(large), &buffers).await.unwrap(),
+            (BufferedBytes::default(), Some(omitted))
+        );
     }
 }

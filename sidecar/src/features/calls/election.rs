@@ -24,7 +24,7 @@ use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::stream::StreamEnd;
 use crate::protocol::note::{CallId, CallNote, CallUpdate, Content, LastPiece, ResponsePart};
 use crate::util::ambient::random_id;
-use crate::util::buffer::{self, SMALL_BYTES};
+use crate::util::buffer::{BufferPool, SMALL_BYTES};
 
 /// How long a caller may be silent before it is challenged, and again before it is replaced.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -175,7 +175,7 @@ impl<'a> Candidate<'a> {
             }
         };
         let Some(streamed) = response.stream else { return self.append_whole(response).await };
-        let stored = encode(response.clone()).await.len();
+        let stored = encode(response.clone(), &self.lookahead.buffers).await.len();
         let last = LastPiece { complete: streamed.end == StreamEnd::Complete, stored };
         loop {
             queued += registration.push(head.take().as_ref(), &response.body[queued..], Some(last));
@@ -188,7 +188,7 @@ impl<'a> Candidate<'a> {
 
     async fn append_whole(&self, response: RecordedResponse) {
         let Elections { agent, large_parts, .. } = self.elections;
-        let encoded = encode(response).await;
+        let encoded = encode(response, &self.lookahead.buffers).await;
         let count = encoded.len().div_ceil(ENTRY_BYTES) as u32;
         for (index, data) in (0..).zip(encoded.chunks(ENTRY_BYTES)) {
             let _permit = if data.len() > SMALL_BYTES { large_parts.acquire().await.ok() } else { None };
@@ -224,8 +224,9 @@ impl<'a> Candidate<'a> {
     }
 }
 
-async fn encode(response: RecordedResponse) -> Bytes {
-    buffer::process(response.body.len(), move || response.encode()).await
+async fn encode(response: RecordedResponse, buffers: &BufferPool) -> Bytes {
+    let pool = buffers.clone();
+    buffers.process(response.body.len(), move || response.encode(&pool)).await
 }
 
 impl Drop for Candidate<'_> {

@@ -8,9 +8,9 @@ use tokio::sync::watch;
 
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{Splitter, StreamEnd, StreamHead};
-use crate::util::buffer::Buffer;
+use crate::util::buffer::{Buffer, BufferPool};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Committed {
     head: Option<StreamHead>,
     body: Buffer,
@@ -34,8 +34,9 @@ pub(crate) struct Units {
 }
 
 impl StreamFeed {
-    pub(crate) fn new() -> (Self, StreamReader) {
-        let (sender, receiver) = watch::channel(Committed::default());
+    pub(crate) fn new(buffers: &BufferPool) -> (Self, StreamReader) {
+        let (sender, receiver) =
+            watch::channel(Committed { head: None, body: buffers.buffer(), is_complete: false });
         (Self(sender), StreamReader(receiver))
     }
 

@@ -18,6 +18,7 @@ use crate::protocol::calls::records::{CommandRecords, Responses};
 use crate::protocol::calls::span::CallSpan;
 use crate::protocol::note::{Content, Note, StreamStop};
 use crate::replica::ports::calls::CallRecords;
+use crate::util::buffer::BufferPool;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -28,6 +29,7 @@ const MAX_GAP: u64 = 2000;
 pub(crate) struct Lookahead {
     log: Arc<dyn Log>,
     class: String,
+    pub(super) buffers: BufferPool,
     ledger: Arc<Mutex<Ledger>>,
     /// The log's end, if the last read reached it.
     end: watch::Sender<Option<Position>>,
@@ -68,11 +70,12 @@ impl Drop for PinnedRecords {
 }
 
 impl Lookahead {
-    pub(crate) fn new(log: Arc<dyn Log>, class: String) -> Self {
+    pub(crate) fn new(log: Arc<dyn Log>, class: String, buffers: BufferPool) -> Self {
         Self {
             log,
             class,
-            ledger: Arc::default(),
+            ledger: Arc::new(Mutex::new(Ledger::new(buffers.clone()))),
+            buffers,
             end: watch::Sender::new(None),
             rewound: Notify::new(),
             follower: tokio::sync::Mutex::default(),
@@ -81,7 +84,7 @@ impl Lookahead {
 
     /// Another one for the same log and class, with its own reader.
     pub(super) fn independent(&self) -> Self {
-        Self::new(Arc::clone(&self.log), self.class.clone())
+        Self::new(Arc::clone(&self.log), self.class.clone(), self.buffers.clone())
     }
 
     pub(super) fn set_has_keys(&self, has_keys: bool) {

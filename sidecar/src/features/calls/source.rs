@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{Splitter, StreamEnd, StreamHead};
-use crate::util::buffer::Buffer;
+use crate::util::buffer::{Buffer, BufferPool};
 
 /// A stream's body. An error ends it, and is recorded in place of the response if no unit has arrived yet.
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes, RecordedResponse>>;
@@ -51,8 +51,8 @@ pub(super) enum Progress {
 }
 
 impl UpstreamStream {
-    pub(crate) fn new(head: StreamHead, chunks: Chunks) -> Self {
-        Self { splitter: Splitter::new(head.unit), head, chunks, body: Buffer::default() }
+    pub(crate) fn new(head: StreamHead, chunks: Chunks, buffers: &BufferPool) -> Self {
+        Self { splitter: Splitter::new(head.unit), head, chunks, body: buffers.buffer() }
     }
 
     /// The complete units so far.
@@ -76,7 +76,7 @@ impl UpstreamStream {
                 return Progress::Units;
             }
         };
-        let body = std::mem::take(&mut self.body).freeze().slice(..length);
+        let body = self.body.take().freeze().into_bytes().slice(..length);
         Progress::End(RecordedResponse::of_stream(self.head.clone(), body, end))
     }
 }

@@ -35,7 +35,7 @@ impl Fixture {
 
     /// A new agent with the command in delivery.
     fn agent(&self, stored: Option<&Responses>) -> RecordedDelivery {
-        let calls = Calls::new(Arc::new(self.log.clone()), "a-0".into(), "a".into());
+        let calls = Calls::new(Arc::new(self.log.clone()), "a-0".into(), "a".into(), BufferPool::default());
         let place = Place { incarnation: &Incarnation("i".into()), position: self.position, log_time: 0 };
         calls.begin(place, Recording { upstreams: &["llm".into()], stored, ..Recording::default() }).unwrap()
     }
@@ -143,7 +143,7 @@ async fn a_call_without_a_record_is_not_made_once_the_outcome_is_in_the_log() {
     let fixture = Fixture::new().await;
     fixture.call(&fixture.agent(None), "q", 0).await.unwrap();
     fixture.record_outcome().await;
-    let stored = Lookahead::new(Arc::new(fixture.log.clone()), "a".into())
+    let stored = Lookahead::new(Arc::new(fixture.log.clone()), "a".into(), BufferPool::default())
         .responses(fixture.position, CallSpan::Response)
         .await;
     for replay in [fixture.agent(None), fixture.agent(Some(&stored.unwrap()))] {
@@ -262,7 +262,7 @@ async fn an_abort_is_confirmed_by_a_second_one_but_never_by_a_crash() {
 
 /// A new agent with these commands in delivery, each with its own key.
 fn keyed_agent(fixture: &Fixture, positions: &[Position]) -> Vec<RecordedDelivery> {
-    let calls = Calls::new(Arc::new(fixture.log.clone()), "a-0".into(), "a".into());
+    let calls = Calls::new(Arc::new(fixture.log.clone()), "a-0".into(), "a".into(), BufferPool::default());
     positions.iter().map(|position| begin_keyed(&calls, *position)).collect()
 }
 

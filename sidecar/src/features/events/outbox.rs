@@ -308,13 +308,14 @@ pub(crate) fn is_redelivery(applied: &Applied, outcome: &Outcome) -> bool {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::util::buffer::BufferedBytes;
 
     const ON: Option<EventSettings> = Some(EventSettings { since: Position(0) });
 
     pub(crate) fn applied(
         position: u64,
         content_type: &'static str,
-        body: impl Into<bytes::Bytes>,
+        body: impl Into<BufferedBytes>,
     ) -> AppliedCommand {
         let identity = Identity { source: "/decree/shop/policy".into(), id: format!("id-{position}") };
         let headers =

@@ -106,7 +106,7 @@ impl Origin {
         if let Some(encoding) = short("content-encoding") {
             headers.push_attribute(ENCODING, encoding);
         }
-        self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone()), Err))
+        self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone().into_bytes()), Err))
     }
 
     fn own_events(&self, applied: &AppliedCommand) -> Result<Vec<CloudEvent>, String> {

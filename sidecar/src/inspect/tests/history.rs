@@ -16,6 +16,7 @@ use crate::log::memory::MemoryLog;
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::note::{CallId, CallNote, Content, HistoryRecord, Note, ResponsePart};
 use crate::protocol::subscriptions::record::{Record, Sent, Step};
+use crate::util::buffer::BufferPool;
 
 /// An entry's log time is ten times its position.
 pub(super) struct History {
@@ -61,7 +62,8 @@ impl History {
 
     pub(super) fn call(&mut self, position: Position, hash: &str, body: &'static str) {
         let headers = vec![("set-cookie".into(), "id=hunter2".into())];
-        let data = BASE64_STANDARD.encode(RecordedResponse::whole(200, headers, body.into()).encode());
+        let data = BASE64_STANDARD
+            .encode(RecordedResponse::whole(200, headers, body.into()).encode(&BufferPool::default()));
         let id = CallId { hash: hash.into(), occurrence: 0 };
         let part = Some(ResponsePart { index: 0, count: 1, data });
         self.note("a", Content::KeyedCall(CallNote { position, id, caller: "pod".into(), part }));

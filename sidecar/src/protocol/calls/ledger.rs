@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use super::records::CommandRecords;
 use super::span::CallSpan;
 use crate::protocol::note::{CallNote, CallUpdate, Content, HistoryRecord, Note};
+use crate::util::buffer::BufferPool;
 
 /// Limit on the records that are not pinned. It is enforced whenever an eighth of it has been added.
 const CACHE_BYTES: usize = 8 << 20;
@@ -34,9 +35,15 @@ pub(crate) struct Ledger {
     last_pinned: Position,
     /// The growth since the last eviction.
     added_bytes: usize,
+    /// Holds the responses.
+    buffers: BufferPool,
 }
 
 impl Ledger {
+    pub(crate) fn new(buffers: BufferPool) -> Self {
+        Self { buffers, ..Self::default() }
+    }
+
     /// Keeps a command's records until [`Self::unpin`]. This moves `next` back if they are missing.
     pub(crate) fn pin(&mut self, command: Position) -> Arc<Notify> {
         if !self.commands.contains_key(&command) && command.next() < self.next {
@@ -170,8 +177,9 @@ impl Ledger {
 
     fn add_call(&mut self, note: CallNote, span: CallSpan, entry: &Entry) {
         self.added_bytes += note.part.as_ref().map_or(0, |part| part.data.len());
+        let buffers = self.buffers.clone();
         if let Some((_, records)) = self.concerned(note.position..=note.position, entry.position).next() {
-            records.add_call(note, span, entry);
+            records.add_call(note, span, entry, &buffers);
         }
     }
 
@@ -182,10 +190,11 @@ impl Ledger {
             self.added_bytes += update.data_length();
             by_command.entry(update.position).or_default().push(update);
         }
+        let buffers = self.buffers.clone();
         for (command, updates) in by_command {
             if let Some((_, records)) = self.concerned(command..=command, entry.position).next() {
                 for update in updates {
-                    records.add_update(update, entry);
+                    records.add_update(update, entry, &buffers);
                 }
             }
         }
@@ -331,7 +340,7 @@ mod tests {
         let Lookup::Response(encoded) = records(notes).look_up(&id(), CallSpan::Response) else {
             return None;
         };
-        let response = RecordedResponse::decode(&encoded).unwrap();
+        let response = RecordedResponse::decode(&encoded, &BufferPool::default()).unwrap();
         Some((response.body.clone(), response.end()))
     }
 

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::stream::{StreamEnd, StreamHead, Unit};
 use crate::protocol::note::CallId;
-use crate::util::buffer::Buffer;
+use crate::util::buffer::{Buffer, BufferPool};
 use crate::util::multipart;
 
 /// Limit on the body of a recorded response.
@@ -129,13 +129,13 @@ impl RecordedResponse {
         matches!(self.status, 408 | 429 | 500..).then_some(self.status)
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
-        encode(self.status, &self.headers, &self.body, self.stream)
+    pub(crate) fn encode(&self, buffers: &BufferPool) -> Bytes {
+        encode(self.status, &self.headers, &self.body, self.stream, buffers)
     }
 
-    pub(crate) fn decode(encoded: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(encoded: &[u8], buffers: &BufferPool) -> Option<Self> {
         let is_stream = is_stream(encoded);
-        let plain = decompress(&encoded[usize::from(is_stream)..], decoded_size(encoded))?;
+        let plain = decompress(&encoded[usize::from(is_stream)..], decoded_size(encoded), buffers)?;
         let ((status, headers, body), rest): (Layout<'_>, _) = postcard::take_from_bytes(&plain).ok()?;
         let stream = if is_stream { Some(postcard::from_bytes(rest).ok()?) } else { None };
         Some(Self { status, headers, body: plain.slice_ref(body), stream })
@@ -143,19 +143,25 @@ impl RecordedResponse {
 }
 
 /// Encodes a stream without taking its body.
-pub(super) fn encode_stream(head: &StreamHead, body: &[u8], end: StreamEnd) -> Bytes {
-    encode(head.status, &head.headers, body, Some(Streamed { unit: head.unit, end }))
+pub(super) fn encode_stream(head: &StreamHead, body: &Buffer, end: StreamEnd) -> Bytes {
+    encode(head.status, &head.headers, body, Some(Streamed { unit: head.unit, end }), body.pool())
 }
 
-fn encode(status: u16, headers: &[(String, Bytes)], body: &[u8], stream: Option<Streamed>) -> Bytes {
+fn encode(
+    status: u16,
+    headers: &[(String, Bytes)],
+    body: &[u8],
+    stream: Option<Streamed>,
+    buffers: &BufferPool,
+) -> Bytes {
     // No step can fail, because a buffer takes every write.
     let head = postcard::to_stdvec(&(status, headers, body.len())).unwrap_or_default();
     let tail = stream.and_then(|stream| postcard::to_stdvec(&stream).ok()).unwrap_or_default();
-    let mut out = Buffer::default();
+    let mut out = buffers.buffer();
     if stream.is_some() {
         out.push(&[STREAM_VERSION]);
     }
-    compress([&head, body, &tail], out).map(Buffer::freeze).unwrap_or_default()
+    compress([&head, body, &tail], out).map(|out| out.freeze().into_bytes()).unwrap_or_default()
 }
 
 fn compress(parts: [&[u8]; 3], out: Buffer) -> io::Result<Buffer> {
@@ -167,15 +173,15 @@ fn compress(parts: [&[u8]; 3], out: Buffer) -> io::Result<Buffer> {
     encoder.finish()
 }
 
-fn decompress(compressed: &[u8], declared_size: usize) -> Option<Bytes> {
+fn decompress(compressed: &[u8], declared_size: usize, buffers: &BufferPool) -> Option<Bytes> {
     let limit = MAX_RESPONSE_BYTES + HEADER_ROOM;
-    let mut plain = Buffer::default();
+    let mut plain = buffers.buffer();
     plain.reserve(declared_size.min(limit));
     let mut decoder = zstd::Decoder::with_buffer(compressed).ok()?.take(limit as u64);
     let mut piece = vec![0; declared_size.clamp(1 << 10, 64 << 10)];
     loop {
         match decoder.read(&mut piece).ok()? {
-            0 => return Some(plain.freeze()),
+            0 => return Some(plain.freeze().into_bytes()),
             read => plain.push(&piece[..read]),
         }
     }
@@ -197,8 +203,11 @@ mod tests {
     fn the_encoding_of_a_response_is_stable() {
         let response = RecordedResponse::whole(200, vec![("a".into(), "b".into())], "hi".into());
         let stored = zstd::bulk::compress(b"\xc8\x01\x01\x01a\x01b\x02hi", 3).unwrap();
-        assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
-        assert_eq!(zstd::decode_all(&response.encode()[..]).unwrap(), zstd::decode_all(&stored[..]).unwrap());
+        assert_eq!(RecordedResponse::decode(&stored, &BufferPool::default()).as_ref(), Some(&response));
+        assert_eq!(
+            zstd::decode_all(&response.encode(&BufferPool::default())[..]).unwrap(),
+            zstd::decode_all(&stored[..]).unwrap()
+        );
     }
 
     #[test]
@@ -213,21 +222,26 @@ mod tests {
             let response = RecordedResponse::of_stream(head, "hi".into(), end);
             let plain = [&b"\xc8\x01\x00\x02hi\x00"[..], &[byte]].concat();
             let stored = [vec![2], zstd::bulk::compress(&plain, 3).unwrap()].concat();
-            assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
+            assert_eq!(RecordedResponse::decode(&stored, &BufferPool::default()).as_ref(), Some(&response));
             assert_eq!(response.failure_status(), failure);
-            assert!(is_stream(&response.encode()));
-            assert_eq!(RecordedResponse::decode(&response.encode()), Some(response));
+            assert!(is_stream(&response.encode(&BufferPool::default())));
+            assert_eq!(
+                RecordedResponse::decode(&response.encode(&BufferPool::default()), &BufferPool::default()),
+                Some(response)
+            );
         }
-        assert!(!is_stream(&RecordedResponse::whole(200, vec![], "hi".into()).encode()));
+        assert!(!is_stream(
+            &RecordedResponse::whole(200, vec![], "hi".into()).encode(&BufferPool::default())
+        ));
     }
 
     #[test]
     fn only_a_response_beyond_the_old_limit_needs_the_new_level() {
         for (size, is_large) in [(OLD_MAX_RESPONSE_BYTES, false), (MAX_RESPONSE_BYTES, true)] {
             let response = RecordedResponse::whole(200, vec![], vec![1; size].into());
-            let encoded = response.encode();
+            let encoded = response.encode(&BufferPool::default());
             assert_eq!(is_stream_or_large(&encoded), is_large);
-            assert!(RecordedResponse::decode(&encoded) == Some(response));
+            assert!(RecordedResponse::decode(&encoded, &BufferPool::default()) == Some(response));
         }
     }
 
@@ -236,7 +250,10 @@ mod tests {
         let oversized =
             RecordedResponse::whole(200, vec![], vec![0; MAX_RESPONSE_BYTES + HEADER_ROOM].into());
         assert_eq!(
-            [RecordedResponse::decode(b""), RecordedResponse::decode(&oversized.encode())],
+            [
+                RecordedResponse::decode(b"", &BufferPool::default()),
+                RecordedResponse::decode(&oversized.encode(&BufferPool::default()), &BufferPool::default())
+            ],
             [None, None]
         );
     }

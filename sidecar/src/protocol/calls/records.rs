@@ -23,7 +23,7 @@ use super::message::{MAX_RESPONSE_BYTES, encode_stream};
 use super::span::CallSpan;
 use super::stream::{StreamEnd, StreamHead};
 use crate::protocol::note::{CallId, CallNote, CallUpdate, ResponsePart, StreamPiece, StreamStop};
-use crate::util::buffer::Buffer;
+use crate::util::buffer::{Buffer, BufferPool};
 
 /// Limit on the encoded responses of one command. They must fit in a snapshot's record, beside the largest command.
 pub(crate) const MAX_COMMAND_BYTES: usize = 20 << 20;
@@ -151,23 +151,24 @@ impl CommandRecords {
         CallNote { id, caller, part, .. }: CallNote,
         span: CallSpan,
         entry: &Entry,
+        buffers: &BufferPool,
     ) {
         self.last_call_note = Some(entry.position);
         match part {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
-            Some(part) => self.add_part(id, caller, part, OLD_MAX_COMMAND_BYTES),
+            Some(part) => self.add_part(id, caller, part, OLD_MAX_COMMAND_BYTES, buffers),
             None => self.add_claim(id, caller, entry),
         }
     }
 
-    pub(crate) fn add_update(&mut self, update: CallUpdate, entry: &Entry) {
+    pub(crate) fn add_update(&mut self, update: CallUpdate, entry: &Entry, buffers: &BufferPool) {
         let CallUpdate { id, caller, handler, piece, part, .. } = update;
         let span = if handler { CallSpan::Handler } else { CallSpan::Response };
         self.last_call_note = Some(entry.position);
         match (piece, part) {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
-            (Some(piece), _) => self.add_piece(id, caller, piece, entry.position),
-            (None, Some(part)) => self.add_part(id, caller, part, MAX_COMMAND_BYTES),
+            (Some(piece), _) => self.add_piece(id, caller, piece, entry.position, buffers),
+            (None, Some(part)) => self.add_part(id, caller, part, MAX_COMMAND_BYTES, buffers),
             (None, None) => self.add_claim(id, caller, entry),
         }
     }
@@ -193,7 +194,14 @@ impl CommandRecords {
     }
 
     /// The stream whose first piece comes first is the response, even if its caller has been replaced.
-    fn add_piece(&mut self, id: CallId, caller: String, piece: StreamPiece, at: Position) {
+    fn add_piece(
+        &mut self,
+        id: CallId,
+        caller: String,
+        piece: StreamPiece,
+        at: Position,
+        buffers: &BufferPool,
+    ) {
         let Ok(data) = BASE64_STANDARD.decode(piece.data) else { return };
         if !self.streams.contains_key(&id) {
             let Some(encoded) = piece.head.and_then(|head| BASE64_STANDARD.decode(head).ok()) else { return };
@@ -204,7 +212,7 @@ impl CommandRecords {
                 return;
             }
             self.streams
-                .insert(id.clone(), OpenStream { caller: caller.clone(), head, body: Buffer::default() });
+                .insert(id.clone(), OpenStream { caller: caller.clone(), head, body: buffers.buffer() });
         }
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| stream.caller == caller) else { return };
         // A retried append can repeat data. There is a gap only if the log has lost an entry.
@@ -237,13 +245,20 @@ impl CommandRecords {
         }
     }
 
-    fn add_part(&mut self, id: CallId, caller: String, part: ResponsePart, limit: usize) {
+    fn add_part(
+        &mut self,
+        id: CallId,
+        caller: String,
+        part: ResponsePart,
+        limit: usize,
+        buffers: &BufferPool,
+    ) {
         let ResponsePart { index, count, data } = part;
         if self.streams.contains_key(&id) {
             return;
         }
         let key = (id, caller);
-        let (received, encoded) = self.parts.entry(key.clone()).or_default();
+        let (received, encoded) = self.parts.entry(key.clone()).or_insert_with(|| (0, buffers.buffer()));
         // A retried append can repeat a part.
         if index != *received {
             return;
@@ -251,7 +266,7 @@ impl CommandRecords {
         let Ok(data) = BASE64_STANDARD.decode(data) else { return };
         self.bytes += data.len();
         if self.bytes > limit {
-            *encoded = Buffer::default();
+            *encoded = buffers.buffer();
         } else {
             encoded.push(&data);
             *received += 1;
@@ -259,7 +274,8 @@ impl CommandRecords {
                 return;
             }
         }
-        let response = self.parts.remove(&key).map(|(_, encoded)| encoded.freeze()).unwrap_or_default();
+        let response =
+            self.parts.remove(&key).map(|(_, encoded)| encoded.freeze().into_bytes()).unwrap_or_default();
         self.responses.insert(key.0, response);
     }
 }

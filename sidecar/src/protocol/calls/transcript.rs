@@ -8,6 +8,7 @@ use super::ledger::Ledger;
 use super::records::Lookup;
 use super::span::CallSpan;
 use crate::protocol::note::{CallId, Content, Note};
+use crate::util::buffer::BufferPool;
 
 #[derive(Debug)]
 pub(crate) struct LoggedCall {
@@ -29,8 +30,8 @@ pub(crate) struct Transcript {
 }
 
 impl Transcript {
-    pub(crate) fn new(class: String, command: Position, span: CallSpan) -> Self {
-        let mut ledger = Ledger::default();
+    pub(crate) fn new(class: String, command: Position, span: CallSpan, buffers: BufferPool) -> Self {
+        let mut ledger = Ledger::new(buffers);
         ledger.pin(command);
         Self { class, command, span, ledger, calls: Vec::new() }
     }

@@ -20,7 +20,6 @@ use crate::replica::diagnosis;
 use crate::replica::halt::Halt;
 use crate::replica::pipeline::Pipeline;
 use crate::replica::schema::ApplyResult;
-use crate::util::buffer;
 
 mod blocked;
 mod checks;
@@ -168,7 +167,7 @@ impl<'a> Driver<'a> {
                 overlap_from,
                 overlap_until: order.overlap_until(),
                 is_key_blocked,
-                is_short_of_space: has_keys && buffer::is_short(),
+                is_short_of_space: has_keys && self.context.options.buffers.is_short(),
                 skips: &config.skips.borrow(),
                 attempts: dispatcher.attempts(),
                 is_in_doubt,

@@ -82,7 +82,6 @@ impl Chain {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
 
     use sha2::{Digest, Sha256};
 
@@ -90,7 +89,7 @@ mod tests {
     use crate::app::Omitted;
 
     fn outcome(status: u16, body: &'static str) -> Outcome {
-        Outcome { status, headers: vec![], body: Bytes::from_static(body.as_bytes()), omitted: None }
+        Outcome { status, headers: vec![], body: body.into(), omitted: None }
     }
 
     fn chain(coverage: DigestOf, entries: &[(u64, u16, &'static str)]) -> [u8; 32] {
@@ -117,7 +116,7 @@ mod tests {
     fn an_omitted_body_gives_the_same_digest_as_the_full_one() {
         let large = Omitted { bytes: 1, sha256: Sha256::digest(b"a").into() };
         let mut hashed = Chain::default();
-        let omitted = Outcome { body: Bytes::new(), omitted: Some(large), ..outcome(200, "") };
+        let omitted = Outcome { body: "".into(), omitted: Some(large), ..outcome(200, "") };
         hashed.add_outcome(Position(0), &omitted, DigestOf::Outcome, &[], false);
         assert_eq!(hashed.hash, chain(DigestOf::Outcome, &[(0, 200, "a")]));
     }

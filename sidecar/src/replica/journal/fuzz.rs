@@ -3,7 +3,6 @@
 use std::fmt::Debug;
 use std::fs;
 
-use bytes::Bytes;
 use decree_wire::position::Position;
 
 use super::Journal;
@@ -22,7 +21,7 @@ pub fn checkpoint(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u
 
 /// Decodes the result of a command.
 pub fn apply_result(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u8>)> {
-    let result = ApplyResult::decode(Bytes::copy_from_slice(bytes))?;
+    let result = ApplyResult::decode(bytes.to_vec().into())?;
     let encoded = result.encode();
     Some((result, encoded))
 }

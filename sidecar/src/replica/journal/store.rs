@@ -16,14 +16,14 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
 use decree_wire::position::Position;
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::damage::DamageFlag;
 use super::error::Error;
-use crate::util::buffer::{Buffer, SMALL_BYTES};
+use crate::util::buffer::{BufferPool, BufferedBytes, SMALL_BYTES};
 
 /// The file name within the journal's directory.
 pub(super) const NAME: &str = "rows";
@@ -159,6 +159,7 @@ pub(super) struct Rows {
     end: u64,
     live_bytes: u64,
     pub(super) damage: DamageFlag,
+    pub(super) buffers: BufferPool,
 }
 
 impl Rows {
@@ -169,6 +170,7 @@ impl Rows {
             end: 0,
             live_bytes: 0,
             damage: DamageFlag::default(),
+            buffers: BufferPool::default(),
         }
     }
 
@@ -210,22 +212,22 @@ impl Rows {
         io::Error::new(io::ErrorKind::InvalidData, format!("the frame at byte {} is corrupt", self.end))
     }
 
-    pub(super) fn get(&self, key: impl Into<Key>) -> Result<Option<Bytes>, Error> {
+    pub(super) fn get(&self, key: impl Into<Key>) -> Result<Option<BufferedBytes>, Error> {
         self.index.get(&key.into()).map(|location| self.read(*location)).transpose()
     }
 
-    pub(super) fn read(&self, location: Location) -> Result<Bytes, Error> {
+    pub(super) fn read(&self, location: Location) -> Result<BufferedBytes, Error> {
         let read = self.read_value(location).and_then(|value| location.verify(&value).map(|()| value));
         read.map_err(Error::reading("read")).inspect_err(|error| self.damage.observe(error))
     }
 
-    fn read_value(&self, Location { offset, length, .. }: Location) -> io::Result<Bytes> {
+    fn read_value(&self, Location { offset, length, .. }: Location) -> io::Result<BufferedBytes> {
         let length = length as usize;
         let mut piece = vec![0; length.min(READ_BYTES)];
         if length <= SMALL_BYTES {
             return self.file.read_exact_at(&mut piece, offset).map(|()| piece.into());
         }
-        let mut value = Buffer::default();
+        let mut value = self.buffers.buffer();
         value.reserve(length);
         while value.len() < length {
             piece.truncate(length - value.len());
@@ -288,7 +290,8 @@ impl Rows {
     /// Writes the live rows to a new file.
     fn copy_to(&self, path: &Path) -> io::Result<Self> {
         let file = File::options().create(true).truncate(true).read(true).write(true).open(path)?;
-        let mut copy = Self { damage: self.damage.clone(), ..Self::empty(file) };
+        let mut copy =
+            Self { damage: self.damage.clone(), buffers: self.buffers.clone(), ..Self::empty(file) };
         let mut batch = Batch::default();
         // Results lie in the file in about the order of their keys, so most reads hit the buffer.
         let mut reader = BufReader::with_capacity(READ_BYTES, &*self.file);
@@ -328,7 +331,7 @@ impl Store {
         Ok(Self { path, rows: RwLock::new(rows), writer: Mutex::default() })
     }
 
-    pub(super) fn get(&self, key: impl Into<Key>) -> Result<Option<Bytes>, Error> {
+    pub(super) fn get(&self, key: impl Into<Key>) -> Result<Option<BufferedBytes>, Error> {
         self.rows.read().get(key)
     }
 
@@ -362,7 +365,7 @@ mod tests {
         store.commit(batch).unwrap();
     }
 
-    fn content(rows: &Rows) -> (Vec<(u64, Bytes)>, Bytes) {
+    fn content(rows: &Rows) -> (Vec<(u64, BufferedBytes)>, BufferedBytes) {
         let results = rows.results(Position(0)..=Position(u64::MAX));
         let results = results.map(|(position, location)| (position.0, rows.read(location).unwrap()));
         (results.collect(), rows.get("last").unwrap().unwrap())
@@ -411,7 +414,7 @@ mod tests {
         let store = Store::create(folder.path()).unwrap();
         commit(&store, 1, b"old");
         let clone = store.rows.read().clone();
-        let value = |position: u64| Bytes::from(vec![position as u8; 300 << 10]);
+        let value = |position: u64| BufferedBytes::from(vec![position as u8; 300 << 10]);
         for position in 10..=50 {
             commit(&store, position, &value(position));
             assert!(fs::metadata(&store.path).unwrap().len() < MIN_GARBAGE_BYTES + (1 << 20));

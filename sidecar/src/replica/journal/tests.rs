@@ -552,7 +552,7 @@ fn an_early_marker_keeps_its_encoding_and_an_unknown_version_is_an_error() {
     let key = store::Key::marker(Position(7));
     // The version, the position, the entry's hash and no leader epoch.
     let mut marker = [&[1_u8, 7][..], &[0; 32], &[0]].concat();
-    assert_eq!(journal.store.get(key).unwrap().unwrap(), marker);
+    assert_eq!(journal.store.get(key).unwrap().unwrap()[..], marker);
     marker[0] = 2;
     let mut batch = Batch::default();
     batch.insert(key, &marker);

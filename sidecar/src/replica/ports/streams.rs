@@ -113,11 +113,12 @@ mod tests {
     use crate::features::calls::Calls;
     use crate::log::NewEntry;
     use crate::log::memory::MemoryLog;
+    use crate::util::buffer::BufferPool;
 
     #[tokio::test(start_paused = true)]
     async fn streams_that_end_out_of_order_keep_their_own_stops() {
         let log = Arc::new(MemoryLog::new());
-        let calls = Calls::new(log.clone(), "a-0".into(), "a".into());
+        let calls = Calls::new(log.clone(), "a-0".into(), "a".into(), BufferPool::default());
         let streams = Streams::new(
             log.clone(),
             "a-0".into(),

@@ -56,7 +56,9 @@ pub(super) fn wire(
     let features = agent.features();
     let document = features.document();
     let pod = agent.pod();
-    let calls = features.calls.get_or_init(|| Calls::new(log.clone(), pod.name.clone(), class.name.clone()));
+    let calls = features.calls.get_or_init(|| {
+        Calls::new(log.clone(), pod.name.clone(), class.name.clone(), agent.buffers().clone())
+    });
     let limits = checks.stream_limits.subscribe();
     let streams =
         Arc::new(Streams::new(log.clone(), pod.name.clone(), class.name.clone(), limits, calls.clone()));
@@ -74,6 +76,7 @@ pub(super) fn wire(
             restore_before: document.restore_before,
             starts_now: document.start_now.contains(&class.name),
             scale: features.scale.clone(),
+            buffers: agent.buffers().clone(),
         },
         calls: Some(calls.clone()),
         snapshots: Some(SnapshotAccess {

@@ -21,6 +21,7 @@ use crate::log::{Log, NewEntry};
 use crate::protocol::note::HistoryRecord;
 use crate::runtime::bootstrap::{Dependencies, LiveConfig, open};
 use crate::telemetry::metrics::Metrics;
+use crate::util::buffer::BufferPool;
 
 const CLASS: &str = "a";
 const CLUSTER: &str = "c";
@@ -103,7 +104,7 @@ impl Pod {
         let Config { pod, places } = Config::from_arg_matches(&flags).unwrap();
         let document = Arc::new(document());
         let configs = watch::Sender::new(State { current: Some(document.clone()), ..State::default() });
-        let agent = Agent::new(pod, configs.subscribe(), Metrics::default());
+        let agent = Agent::new(pod, configs.subscribe(), Metrics::default(), BufferPool::default());
         let app = Arc::new(ScriptedApp::default());
         let life = Arc::new(ScriptedDetector::new(1));
         let dependencies = Dependencies { log: Arc::new(log.clone()), app: app.clone(), life };

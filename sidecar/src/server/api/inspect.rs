@@ -69,6 +69,7 @@ fn live(agent: &Agent) -> Result<LiveAgent, Problem> {
         retained_log: retained::log(agent),
         journal: JournalReader(engine.replica.clone()),
         snapshots: agent.features().snapshots.clone(),
+        buffers: agent.buffers().clone(),
     })
 }
 

@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 
 use super::unsigned_gauge;
 use crate::backend::raft::member::LocalMember;
-use crate::util::buffer::{self, Usage};
+use crate::util::buffer::{BufferPool, Usage};
 
 pub(crate) fn register_troubles(registry: &mut Registry, troubles: Vec<Trouble>) {
     let family = Family::<[(&'static str, String); 1], Gauge>::default();
@@ -19,8 +19,8 @@ pub(crate) fn register_troubles(registry: &mut Registry, troubles: Vec<Trouble>)
     registry.register("decree_trouble", "1 for each reason in the troubles of the sidecar's status", family);
 }
 
-pub(crate) fn register_buffers(registry: &mut Registry) {
-    let Usage { in_memory, spooled } = buffer::usage();
+pub(crate) fn register_buffers(registry: &mut Registry, buffers: &BufferPool) {
+    let Usage { in_memory, spooled } = buffers.usage();
     registry.register(
         "decree_buffered_bytes",
         "Size of the large responses and recorded calls in the sidecar's memory",

@@ -2,13 +2,14 @@
 //!
 //! The files are read through memory mappings, whose pages the kernel reclaims when the container needs them. Pages that
 //! were read would still count as resident, and hide what the sidecar really needs. A thread therefore releases them. It
-//! also measures the free space, and sleeps while the spool is not in use.
+//! also measures the free space. Nothing reports a read of a mapping, so the thread polls: often while files are written
+//! or read, once a second while they are only held, and not at all while there are none. It ends with the spool.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,7 @@ use crate::util::space::{Space, VolumeLimit};
 /// More than any buffer holds. It takes only address space.
 const FILE_CAPACITY: usize = 32 << 20;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between checks of the resident pages while they change.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
 /// By how much the resident pages of files may grow before those of the spool are released.
 const RESIDENT_BYTES: u64 = 2 << 20;
@@ -31,41 +33,45 @@ pub(super) struct Spool {
     limit: Option<u64>,
     used: AtomicUsize,
     quota: AtomicUsize,
-    /// By their first address.
-    mappings: Mutex<BTreeMap<usize, Arc<Mapping>>>,
+    /// By the ID of their file.
+    mappings: Mutex<BTreeMap<u64, Arc<Mapping>>>,
+    next_id: AtomicU64,
+    /// A file was created or completed since the thread last checked.
+    is_active: AtomicBool,
     /// A failure has been logged, and no file was created since.
     is_failing: AtomicBool,
-    thread: OnceLock<Option<Thread>>,
+    thread: OnceLock<Thread>,
 }
 
 /// One buffer's file.
 #[derive(Debug)]
 pub(super) struct SpoolFile {
-    spool: &'static Spool,
+    spool: Arc<Spool>,
+    id: u64,
     file: MappedFile,
 }
 
 impl Spool {
-    pub(super) fn new(folder: &Path, limit: Option<u64>) -> Self {
-        let spool = Self {
+    /// Creates a spool, and starts its thread.
+    pub(super) fn start(folder: &Path, limit: Option<u64>) -> Arc<Self> {
+        let spool = Arc::new(Self {
             folder: folder.to_owned(),
             limit,
             used: AtomicUsize::default(),
             quota: AtomicUsize::default(),
             mappings: Mutex::default(),
+            next_id: AtomicU64::default(),
+            is_active: AtomicBool::default(),
             is_failing: AtomicBool::default(),
             thread: OnceLock::new(),
-        };
-        spool.measure();
-        spool
-    }
-
-    /// Starts the thread. Idempotent.
-    pub(super) fn start(&'static self) {
-        self.thread.get_or_init(|| {
-            let started = thread::Builder::new().name("spool".into()).spawn(|| self.maintain());
-            started.inspect_err(|error| self.report(error)).ok().map(|handle| handle.thread().clone())
         });
+        spool.measure();
+        let weak = Arc::downgrade(&spool);
+        match thread::Builder::new().name("spool".into()).spawn(move || maintain(&weak)) {
+            Ok(handle) => _ = spool.thread.set(handle.thread().clone()),
+            Err(error) => spool.report(&error),
+        }
+        spool
     }
 
     pub(super) fn used(&self) -> usize {
@@ -77,24 +83,25 @@ impl Spool {
         self.used() > self.quota.load(Ordering::Relaxed) / 2
     }
 
-    pub(super) fn contains(&self, bytes: &[u8]) -> bool {
-        let address = bytes.as_ptr().addr();
-        let mappings = self.mappings.lock();
-        mappings.range(..=address).next_back().is_some_and(|(_, found)| found.addresses().contains(&address))
-    }
-
     /// A file for at least `size` bytes. `None` if there is no room, or the disk fails.
-    pub(super) fn create(&'static self, size: usize) -> Option<SpoolFile> {
+    pub(super) fn create(self: &Arc<Self>, size: usize) -> Option<SpoolFile> {
         let created = self.check_quota(size).and_then(|()| MappedFile::create(&self.folder, FILE_CAPACITY));
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         if let Ok(file) = &created {
-            self.mappings.lock().insert(file.mapping().addresses().start, Arc::clone(file.mapping()));
+            self.mappings.lock().insert(id, Arc::clone(file.mapping()));
             self.is_failing.store(false, Ordering::Relaxed);
         }
         // Also after a failure, because the quota may be out of date.
-        if let Some(Some(thread)) = self.thread.get() {
+        self.wake();
+        let file = created.inspect_err(|error| self.report(error)).ok()?;
+        Some(SpoolFile { spool: Arc::clone(self), id, file })
+    }
+
+    fn wake(&self) {
+        self.is_active.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.get() {
             thread.unpark();
         }
-        created.inspect_err(|error| self.report(error)).ok().map(|file| SpoolFile { spool: self, file })
     }
 
     fn check_quota(&self, size: usize) -> io::Result<()> {
@@ -131,32 +138,54 @@ impl Spool {
         Ok(space.free.saturating_sub(space.reserve()))
     }
 
-    fn maintain(&self) {
-        let process = Process::myself();
-        let resident = || Some(process.as_ref().ok()?.statm().ok()?.shared * procfs::page_size());
-        let mut measured = Instant::now();
-        let mut after_release = resident();
-        loop {
-            if self.mappings.lock().is_empty() {
-                thread::park();
-            }
-            if measured.elapsed() >= MEASURE_INTERVAL {
-                self.measure();
-                measured = Instant::now();
-            }
-            if resident() > after_release.map(|bytes| bytes + RESIDENT_BYTES) {
-                self.release_pages();
-                // Readers may have touched pages again meanwhile, so the mark rises only in small steps.
-                after_release = resident().min(after_release.map(|bytes| bytes + RESIDENT_BYTES / 16));
-            }
-            thread::sleep(RELEASE_INTERVAL);
-        }
-    }
-
     fn release_pages(&self) {
         let mappings: Vec<_> = self.mappings.lock().values().cloned().collect();
         for mapping in mappings {
             mapping.release_pages();
+        }
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        self.wake();
+    }
+}
+
+/// Measures the free space and releases resident pages, until the spool is dropped.
+fn maintain(weak: &Weak<Spool>) {
+    let process = Process::myself();
+    let resident = || Some(process.as_ref().ok()?.statm().ok()?.shared * procfs::page_size());
+    let mut measured = Instant::now();
+    let mut after_release = resident();
+    let mut previous = after_release;
+    let mut interval = RELEASE_INTERVAL;
+    while let Some(spool) = weak.upgrade() {
+        if measured.elapsed() >= MEASURE_INTERVAL {
+            spool.measure();
+            measured = Instant::now();
+        }
+        let current = resident();
+        let is_active = spool.is_active.swap(false, Ordering::Relaxed) || current != previous;
+        previous = current;
+        if current > after_release.map(|bytes| bytes + RESIDENT_BYTES) {
+            spool.release_pages();
+            // Readers may have touched pages again meanwhile, so the mark rises only in small steps.
+            after_release = resident().min(after_release.map(|bytes| bytes + RESIDENT_BYTES / 16));
+            interval = RELEASE_INTERVAL;
+        } else if is_active {
+            interval = RELEASE_INTERVAL;
+        } else {
+            interval = MEASURE_INTERVAL.min(2 * interval);
+        }
+        let is_empty = spool.mappings.lock().is_empty();
+        drop(spool);
+        // However often it is woken, the thread rests this long.
+        thread::sleep(RELEASE_INTERVAL);
+        if is_empty {
+            thread::park();
+        } else {
+            thread::park_timeout(interval - RELEASE_INTERVAL);
         }
     }
 }
@@ -174,6 +203,7 @@ impl SpoolFile {
 
     pub(super) fn close(&mut self) {
         self.file.close();
+        self.spool.wake();
     }
 }
 
@@ -186,6 +216,6 @@ impl AsRef<[u8]> for SpoolFile {
 impl Drop for SpoolFile {
     fn drop(&mut self) {
         self.spool.used.fetch_sub(self.as_ref().len(), Ordering::Relaxed);
-        self.spool.mappings.lock().remove(&self.file.mapping().addresses().start);
+        self.spool.mappings.lock().remove(&self.id);
     }
 }

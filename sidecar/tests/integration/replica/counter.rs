@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use parking_lot::Mutex;
@@ -146,7 +145,7 @@ impl App for Counter {
                 return Err(state.lost("killed"));
             }
             if fault == 3 {
-                let body = Bytes::from_static(b"not now");
+                let body = "not now".into();
                 return Ok(Outcome { status: 503, headers: vec![], body, omitted: None });
             }
             state.received.push(delivery.place.position.0);
@@ -163,7 +162,7 @@ impl App for Counter {
             _ if !state.alive || state.instance != instance => return Err(state.lost("killed")),
             _ => {}
         }
-        Ok(Outcome { status: 200, headers: vec![], body: Bytes::from(count.to_string()), omitted: None })
+        Ok(Outcome { status: 200, headers: vec![], body: count.to_string().into(), omitted: None })
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {

@@ -1,6 +1,5 @@
 //! Later settings entries take effect at their position, identically in every replica and during replay.
 
-use bytes::Bytes;
 use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::replica::Resolution;
 use decree_wire::control::Control;
@@ -101,6 +100,6 @@ async fn a_waiter_that_registers_while_its_entry_is_processed_gets_the_outcome()
         let resolution =
             tokio::time::timeout(std::time::Duration::from_secs(60), waiter).await.unwrap().unwrap();
         let Resolution::Applied { outcome } = resolution else { panic!("{resolution:?}") };
-        assert_eq!(outcome.body, Bytes::from_static(b"x"));
+        assert_eq!(outcome.body, "x".into());
     }
 }

@@ -24,6 +24,7 @@ use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
 use crate::protocol::calls::transcript::Transcript;
 use crate::protocol::note::{Content, EndedHandlers, Note};
 use crate::replica::ports::calls::{CallRecords, DeliveryCalls};
+use crate::util::buffer::BufferPool;
 
 /// How the model responds. Each line has the number of the call and its own.
 #[derive(Clone, Copy, Default)]
@@ -55,7 +56,7 @@ impl Class {
     }
 
     fn agent(&self) -> Arc<Calls> {
-        Calls::new(Arc::new(self.log.clone()), "a-0".into(), "a".into())
+        Calls::new(Arc::new(self.log.clone()), "a-0".into(), "a".into(), BufferPool::default())
     }
 
     async fn command(&self) -> Position {
@@ -90,7 +91,7 @@ impl Class {
     /// Also returns when each line arrived.
     async fn timed_read(&self, delivery: &RecordedDelivery, model: Model) -> (Received, Vec<Duration>) {
         let started = Instant::now();
-        let (feed, reader) = StreamFeed::new();
+        let (feed, reader) = StreamFeed::new(&BufferPool::default());
         let reading = async {
             let mut received = Received::default();
             let mut times = Vec::new();
@@ -140,7 +141,7 @@ fn respond(call: usize, Model { lines, pause_ms, padding, breaks }: Model) -> Up
         chunk
     });
     let head = StreamHead { status: 200, headers: vec![], unit: Unit::Line };
-    UpstreamResponse::Stream(UpstreamStream::new(head, chunks.boxed()))
+    UpstreamResponse::Stream(UpstreamStream::new(head, chunks.boxed(), &BufferPool::default()))
 }
 
 fn model(lines: usize, pause_ms: u64) -> Model {
@@ -278,7 +279,7 @@ async fn a_stream_that_outlasts_its_handler_goes_on_for_the_others_until_the_log
     let class = Class::new();
     let command = class.command().await;
     let [caller, other] = [(); 2].map(|()| begin(&class.agent(), command));
-    let (feed, reader) = StreamFeed::new();
+    let (feed, reader) = StreamFeed::new(&BufferPool::default());
     let application = async {
         assert!(caller.command.has_unanswered_call());
         let (_, mut units) = reader.begin().await.unwrap();
@@ -314,13 +315,14 @@ async fn a_transcript_shows_a_stream_as_one_call() {
     let class = Class::new();
     let command = class.command().await;
     class.read(&begin(&class.agent(), command), model(3, 100)).await;
-    let mut transcript = Transcript::new("a".into(), command, CallSpan::Handler);
+    let mut transcript = Transcript::new("a".into(), command, CallSpan::Handler, BufferPool::default());
     let mut reader = class.log.read(command.next()).await.unwrap();
     for stored in reader.next(Duration::ZERO).await.unwrap().entries {
         transcript.observe(&stored.entry);
     }
     let [call] = &transcript.calls[..] else { panic!("{:?}", transcript.calls) };
-    let response = RecordedResponse::decode(&call.response.as_ref().unwrap().1).unwrap();
+    let response =
+        RecordedResponse::decode(&call.response.as_ref().unwrap().1, &BufferPool::default()).unwrap();
     assert_eq!((&response.body[..], response.end()), (&b"0 0\n0 1\n0 2\n"[..], StreamEnd::Complete));
 }
 

@@ -234,6 +234,7 @@ mod tests {
     use crate::config::Pod;
     use crate::config::credentials::Credentials;
     use crate::telemetry::metrics::Metrics;
+    use crate::util::buffer::BufferPool;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
@@ -257,7 +258,7 @@ mod tests {
             linger_seconds: 0,
             ip: "127.0.0.1".into(),
         };
-        Agent::new(pod, configs.subscribe(), Metrics::default())
+        Agent::new(pod, configs.subscribe(), Metrics::default(), BufferPool::default())
     }
 
     #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ use crate::server::listener::WritePause;
 use crate::server::problem::Problem;
 use crate::server::response::abort;
 use crate::upstream::Error;
-use crate::util::buffer::{self, Buffer};
+use crate::util::buffer::BufferPool;
 
 /// Limit on a whole call, unless the upstream's timeout is longer. A stream that never ends would stop the class.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -49,13 +49,13 @@ pub(super) async fn call(
     let (mut parts, body) = request.into_parts();
     // A hook orders each read of a response, which it can do only for some clients.
     let accepts_stream = parts.headers.remove(ACCEPT_STREAM_HEADER).is_some() || !command.has_hook;
-    let body = read_request(body).await?;
+    let body = read_request(body, destination.agent.buffers()).await?;
     let name = truncate(&destination.name);
     let (hash, of_parts) = hash_request(&destination, &parts, body.clone()).await;
     let is_multipart = of_parts.is_some();
     let hash = command.choose_hash(hash, of_parts);
     let request = Request::from_parts(parts, body);
-    let (feed, reader) = StreamFeed::new();
+    let (feed, reader) = StreamFeed::new(destination.agent.buffers());
     let feed = accepts_stream.then_some(feed);
     // The other agents need the response even if this application is gone.
     let calling = tokio::spawn(async move {
@@ -87,15 +87,15 @@ pub(super) async fn call(
 }
 
 /// Not from the budget for commands' bodies. The commands that wait behind this one can exhaust that in one replica alone.
-async fn read_request(body: Body) -> Result<Bytes, Problem> {
+async fn read_request(body: Body, buffers: &BufferPool) -> Result<Bytes, Problem> {
     let mut body = Limited::new(body, MAX_VALUE);
-    let mut buffer = Buffer::default();
+    let mut buffer = buffers.buffer();
     let mut time_left = BODY_TIMEOUT;
     loop {
         // The wait for the spool is not the application's.
         let started = Instant::now();
         let Some(frame) = timeout(time_left, body.frame()).await.map_err(|_| body_timeout())? else {
-            return Ok(buffer.freeze());
+            return Ok(buffer.freeze().into_bytes());
         };
         time_left = time_left.saturating_sub(started.elapsed());
         let frame = frame.map_err(|error| {
@@ -117,14 +117,17 @@ async fn hash_request(
     let target = destination.target.clone();
     let method = parts.method.clone();
     let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
-    buffer::process(body.len(), move || {
-        let method = method.as_str();
-        let media = content_type.as_ref().and_then(|value| value.to_str().ok());
-        let of_parts =
-            media.and_then(|media| RequestHash::of_parts(&upstream, method, &target, media, &body));
-        (RequestHash::of(&upstream, method, &target, &body), of_parts)
-    })
-    .await
+    destination
+        .agent
+        .buffers()
+        .process(body.len(), move || {
+            let method = method.as_str();
+            let media = content_type.as_ref().and_then(|value| value.to_str().ok());
+            let of_parts =
+                media.and_then(|media| RequestHash::of_parts(&upstream, method, &target, media, &body));
+            (RequestHash::of(&upstream, method, &target, &body), of_parts)
+        })
+        .await
 }
 
 fn has_location(response: &RecordedResponse) -> bool {
@@ -152,18 +155,24 @@ async fn call_upstream(
     };
     let may_stream = command.streams(&destination.name) && !body.is_end_stream();
     let head = if may_stream { stream_head(parts.status, &parts.headers) } else { None };
+    let buffers = destination.agent.buffers().clone();
     let mut chunks = read_chunks(destination, body, command.max_response_bytes(), deadline, limit);
     if let Some(head) = head {
-        return UpstreamResponse::Stream(UpstreamStream::new(head, chunks));
+        return UpstreamResponse::Stream(UpstreamStream::new(head, chunks, &buffers));
     }
-    let mut body = Buffer::default();
+    let mut body = buffers.buffer();
     while let Some(chunk) = chunks.next().await {
         match chunk {
             Ok(chunk) => body.append(chunk).await,
             Err(failure) => return failure.into(),
         }
     }
-    RecordedResponse::whole(parts.status.as_u16(), recorded_headers(&parts.headers), body.freeze()).into()
+    RecordedResponse::whole(
+        parts.status.as_u16(),
+        recorded_headers(&parts.headers),
+        body.freeze().into_bytes(),
+    )
+    .into()
 }
 
 /// Waits until the upstream is configured, and returns the limit on a whole call to it.
