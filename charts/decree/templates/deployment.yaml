@@ -88,11 +88,8 @@ spec:
           value: {{ include "decree.webhook" . }}
         - name: DECREE_WEBHOOK_LISTEN_PORT
           value: {{ .Values.webhook.port | quote }}
-        {{- /* Older operators use the same default but exit if given a port without a host. */}}
-        {{- if ne (int .Values.healthPort) 8080 }}
         - name: DECREE_HEALTH_ADDRESS
           value: {{ .Values.healthPort | quote }}
-        {{- end }}
         - name: DECREE_WEBHOOK_SECRET
           value: {{ include "decree.webhook" . }}-tls
         - name: DECREE_PEERS_SECRET

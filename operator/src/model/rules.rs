@@ -21,7 +21,7 @@ pub(super) fn methods(rule: &agents::Rule) -> Vec<String> {
     rule.methods.iter().map(|method| method.to_ascii_uppercase()).collect()
 }
 
-/// The rule's prefix without a final catch-all, so that sidecars that predate wildcards match it too.
+/// The rule's prefix without a final catch-all, which is how the log's settings store it.
 pub(super) fn prefix(rule: &agents::Rule) -> String {
     plain_prefix(&rule.path_prefix).unwrap_or(&rule.path_prefix).to_owned()
 }

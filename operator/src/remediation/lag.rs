@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use decree_wire::heartbeat::{Heartbeat, reason};
-use decree_wire::settings::SNAPSHOT_LEVEL;
 
 use super::detector::lag_window::{SustainedLag, lag_of};
 use super::detector::suspect::{AgentView, Liveness, View};
@@ -66,8 +65,7 @@ fn class_keeps_up(class: &Class, view: &View, max_lag: Duration) -> bool {
 /// Whether the lag may come from a delivery that is allowed to take this long. After such a delivery, the agent
 /// gets a whole window to start catching up.
 fn is_excused(class: &Class, heartbeat: &Heartbeat, sustained: &SustainedLag) -> bool {
-    // Older sidecars do not report the age of a delivery.
-    !is_overdue(class, heartbeat) && (sustained.slow_delivery || heartbeat.level < SNAPSHOT_LEVEL)
+    !is_overdue(class, heartbeat) && sustained.slow_delivery
 }
 
 fn is_overdue(class: &Class, heartbeat: &Heartbeat) -> bool {
@@ -88,7 +86,7 @@ mod tests {
     }
 
     fn agent(uid: &str, lag_ms: Option<u64>) -> Heartbeat {
-        Heartbeat { level: 4, lag_ms, ..suspect::example(uid) }
+        Heartbeat { lag_ms, ..suspect::example(uid) }
     }
 
     /// The agent `a` with a sustained lag, and others with these lags.
@@ -132,11 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn an_older_sidecar_is_restarted_only_when_it_reports_an_overdue_application() {
-        let mut older = Heartbeat { level: 3, ..agent("a", Some(40_000)) };
-        assert!(!evicts(&view(older.clone(), false, &[Some(0)])));
-        older.troubles.push(Trouble { reason: reason::APPLICATION_OVERDUE.into(), message: String::new() });
-        assert!(evicts(&view(older, false, &[Some(0)])));
+    fn a_slow_delivery_is_not_excused_once_the_agent_reports_an_overdue_application() {
+        let mut heartbeat = agent("a", Some(40_000));
+        assert!(!evicts(&view(heartbeat.clone(), true, &[Some(0)])));
+        heartbeat
+            .troubles
+            .push(Trouble { reason: reason::APPLICATION_OVERDUE.into(), message: String::new() });
+        assert!(evicts(&view(heartbeat, true, &[Some(0)])));
     }
 
     #[test]

@@ -45,11 +45,7 @@ fn the_uninstall_hook_contains_only_a_job() {
 #[test]
 fn the_chart_supports_host_networking_and_configurable_ports() {
     let deployment = template("deployment.yaml");
-    // The variable is omitted for the default port, so operators that predate the option work with this
-    // chart.
-    let unless_default = "{{- if ne (int .Values.healthPort) 8080 }}\n        - name: DECREE_HEALTH_ADDRESS";
     for part in [
-        unless_default,
         "hostNetwork: true\n      dnsPolicy: ClusterFirstWithHostNet",
         "name: DECREE_HEALTH_ADDRESS\n          value: {{ .Values.healthPort | quote }}",
         "name: health\n          containerPort: {{ .Values.healthPort }}",
@@ -57,7 +53,7 @@ fn the_chart_supports_host_networking_and_configurable_ports() {
         assert!(deployment.contains(part), "no {part}");
     }
     for name in ["deployment.yaml", "webhook.yaml", "servicemonitor.yaml"] {
-        let template = template(name).replace(unless_default, "");
+        let template = template(name);
         let fixed = ["8080", "8443"].into_iter().find(|port| template.contains(port));
         assert_eq!(fixed, None, "{name} has a port that does not follow the values");
     }

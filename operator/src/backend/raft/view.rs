@@ -111,16 +111,10 @@ impl<'a> View<'a> {
         let membership = leader.membership.as_ref()?;
         let fresh = within(progress.quorum_seen_ms, facts.election_timeout * DEPOSED_AFTER_TIMEOUTS);
         let members = membership.members.iter();
-        // Older sidecars cannot be released with their vote. They exit only after being demoted.
-        let is_older_sidecar = |id| {
-            facts.pods.iter().filter_map(|pod| pod.answer.as_ref()).any(|a| a.id == id && a.let_go.is_none())
-        };
         let needed = voters_needing_demotion(facts, membership);
         let health = |id, pod: &str| match facts.health(id, pod) {
             Health::Leaving if needed.contains(&id) => Health::Leaving,
-            Health::Away | Health::Leaving if facts.will_return(id, pod) && !is_older_sidecar(id) => {
-                Health::Away
-            }
+            Health::Away | Health::Leaving if facts.will_return(id, pod) => Health::Away,
             // The disk exists, but no pod will use it.
             Health::Away => Health::Lost,
             health => health,

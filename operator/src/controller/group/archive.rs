@@ -16,9 +16,8 @@ pub(super) async fn look_up(queried: &[QueriedPod], peers: &PeerClient) -> Archi
     if has_leader {
         return Archive::Unknown(None);
     }
-    let responding = queried.iter().filter(|pod| pod.answer.is_some() && !pods::is_terminating(&pod.pod));
-    let newest = responding.max_by_key(|pod| pod.answer.as_ref().map(|member| member.level));
-    let Some(agent) = newest.and_then(|pod| pod.agent.as_ref()) else {
+    let responding = queried.iter().rfind(|pod| pod.answer.is_some() && !pods::is_terminating(&pod.pod));
+    let Some(agent) = responding.and_then(|pod| pod.agent.as_ref()) else {
         return Archive::Unknown(None);
     };
     match peers.get::<Option<Archived>>(agent, path::ARCHIVE).await {

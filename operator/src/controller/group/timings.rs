@@ -47,7 +47,6 @@ mod tests {
                 answer: pod.answer,
             })
             .collect();
-        // Older sidecars do not report their timings. The outdated-build warning covers those.
         for queried in &mut all[..2] {
             queried.answer.as_mut().unwrap().timings = Some(resources::group::timings(&before));
         }

@@ -83,7 +83,7 @@ mod tests {
     use crate::remediation::detector::suspect::example;
 
     fn lagging(seconds: u64) -> Heartbeat {
-        Heartbeat { level: 4, lag_ms: Some(seconds * 1000), ..example("a") }
+        Heartbeat { lag_ms: Some(seconds * 1000), ..example("a") }
     }
 
     /// The result after one heartbeat per second, from second 0 to `seconds`.

@@ -53,7 +53,6 @@ impl Class {
         let agents = [(slow.as_str(), self.lag_ms), ("b", 0), ("c", 0)];
         let all_pods = agents.map(|(name, lag_ms)| Arc::new(pods::example(name, lag_ms <= MAX_LAG_MS)));
         let mut heartbeats = agents.map(|(name, lag_ms)| Heartbeat {
-            level: decree_wire::PROTOCOL_LEVEL,
             sequence: self.sequence,
             lag_ms: Some(lag_ms),
             ..suspect::example(&format!("uid-{name}"))

@@ -11,9 +11,6 @@ use decree_wire::member::{Member, Place, Role};
 
 use crate::backend::raft::facts::Facts;
 
-/// Sidecars below this protocol level ignore the address of a member that their log lacks.
-const REJOIN_LEVEL: u32 = 21;
-
 /// Members with outdated peer addresses, and the addresses to send them. Members in contact with a leader get
 /// them from the log instead.
 pub(super) fn address_updates(
@@ -37,9 +34,6 @@ pub(super) fn address_updates(
 /// The leader of this member's term, if its log lacks that leader. A member that was restored from an older disk gets no
 /// more entries, and must ask the leader before it can rejoin.
 fn unknown_leader(facts: &Facts, genesis: &Genesis, response: &Member) -> Option<(MemberId, Place)> {
-    if response.level < REJOIN_LEVEL {
-        return None;
-    }
     let known = &response.membership.as_ref()?.members;
     let (pod, leader) = facts.responses(genesis).find(|(_, other)| {
         other.role == Role::Leader && other.term == response.term && !known.contains_key(&other.id)

@@ -10,7 +10,8 @@ use crate::backend::raft::facts::{Archive, Facts, Lost};
 use crate::model::conditions::Alert;
 
 pub(crate) const RECOVERED: &str = "Recovered";
-/// What precedes the time in the message. Do not reword the message: operators up to 0.5.0 read it.
+/// What precedes the time in the message. Do not reword the message: in a status without `lossStart`, it is the only
+/// record of that time.
 const START: &str = "Writes acknowledged after ";
 
 pub(super) fn recovered(facts: &Facts, genesis: &Genesis, lost: Lost) -> Alert {

@@ -36,7 +36,7 @@ fn blank(id: u64) -> Pod {
     let name = format!("opa-{id}");
     let place = Place { pod: name.clone(), address: format!("10.0.0.{id}:7073"), zone: format!("node-{id}") };
     let response = Member {
-        level: 1,
+        level: decree_wire::PROTOCOL_LEVEL,
         id: MemberId(id),
         pod: name.clone(),
         genesis: None,
@@ -354,14 +354,11 @@ fn an_unreachable_member_is_sent_the_leaders_new_pod() {
 fn an_unreachable_member_is_sent_a_leader_that_its_restored_log_lacks() {
     let mut facts = group(&[1, 2, 3], &[]);
     facts.member(3).membership.as_mut().unwrap().members.remove(&MemberId(1));
-    facts.member(3).level = decree_wire::PROTOCOL_LEVEL;
     assert_eq!(plan(&facts).tells, [], "it is only catching up");
     facts.other(3).seen_ms = Some(10_000);
     let places = BTreeMap::from([(MemberId(1), facts.pod(1).place.clone().unwrap())]);
     assert_eq!(plan(&facts).tells, [("opa-3".to_owned(), places)]);
     assert!(plan(&facts).alerts.iter().any(|alert| alert.reason == "BelowVoters"));
-    facts.member(3).level = 20;
-    assert_eq!(plan(&facts).tells, [], "an older sidecar would be told again and again");
 }
 
 #[test]

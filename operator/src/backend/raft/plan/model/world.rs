@@ -324,7 +324,7 @@ impl World {
         };
         let quorum = self.has_joint_quorum(&self.voter_sets(), |id| self.is_reachable(id));
         Member {
-            level: 1,
+            level: decree_wire::PROTOCOL_LEVEL,
             id: agent.id,
             pod: name.to_owned(),
             genesis: agent.genesis.clone(),

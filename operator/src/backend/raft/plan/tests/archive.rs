@@ -129,3 +129,22 @@ fn the_recovered_condition_leads_with_the_loss_and_keeps_its_start_time() {
     field.incarnation = "earlier".into();
     assert_eq!(loss::keep_start(&facts, Some(field), "", &mut []), None);
 }
+
+#[test]
+fn the_start_of_a_loss_is_read_from_the_message_that_0_5_0_stored() {
+    const POSITIONS: &str = "All entries from position 6001 onward were lost, and their number is unknown. The group \
+                             continues as incarnation two, as accepted by the annotation decree.dev/recover=one.";
+    let before = accepted(replaced(Archive::Found(archived(false))));
+    let Some(Step::Remember { mut genesis, lost }) = plan(&before).step else {
+        panic!("no genesis is recorded")
+    };
+    genesis.incarnation = Incarnation("two".into());
+    let facts = Facts { genesis: Some(genesis), lost, archive: Archive::Unknown(None), ..before };
+    for (sentence, approximate) in [
+        ("Writes acknowledged after 2026-03-01T10:20:30Z were lost.", false),
+        ("Writes acknowledged after about 2026-03-01T10:20:30Z may have been lost.", true),
+    ] {
+        let start = loss::keep_start(&facts, None, &format!("{sentence} {POSITIONS}"), &mut []).unwrap();
+        assert_eq!((start.time.as_str(), start.approximate), ("2026-03-01T10:20:30Z", approximate));
+    }
+}

@@ -40,7 +40,7 @@ fn a_voter_that_returns_with_its_disk_keeps_its_vote() {
     assert_eq!((plan(&restarting).step, plan(&restarting).let_go), (None, vec!["opa-3".to_owned()]));
     let unavailable = restarting.clone().without_pod(3);
     assert_eq!((plan(&unavailable).step, plan(&unavailable).waiting), (None, None), "there is no timeout");
-    let scaled = scaled_down(restarting.clone(), 3);
+    let scaled = scaled_down(restarting, 3);
     assert_eq!((leader_request(&plan(&scaled)), plan(&scaled).let_go), (remove(3, true), vec![]));
     assert_eq!(
         leader_request(&plan(&scaled_down(unavailable.clone(), 3))),
@@ -49,13 +49,6 @@ fn a_voter_that_returns_with_its_disk_keeps_its_vote() {
     );
     let lost = Facts { claims: BTreeSet::new(), ..unavailable };
     assert_eq!(leader_request(&plan(&lost)), remove(3, false), "its disk no longer exists");
-    let mut old = restarting;
-    old.member(3).let_go = None;
-    assert_eq!(
-        (leader_request(&plan(&old)), plan(&old).let_go),
-        (remove(3, true), vec![]),
-        "an older sidecar cannot be released"
-    );
 }
 
 #[test]
