@@ -17,7 +17,7 @@ use super::tools;
 const SOURCE_DIRECTORIES: [&str; 4] = ["charts", "crds", "operator", "sidecar"];
 const SOURCE_EXTENSIONS: [&str; 5] = ["json", "rs", "tpl", "txt", "yaml"];
 
-/// Links that released programs and charts have in their messages, `--help` and CRDs. Never remove one.
+/// Links that the previous release's programs and charts have in their messages, `--help` and CRDs.
 const RELEASED_LINKS: &str = include_str!("released_links.txt");
 
 #[test]
