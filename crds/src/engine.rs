@@ -199,6 +199,15 @@ pub struct DecisionEngineSpec {
     pub overload: Option<Overload>,
 }
 
+impl DecisionEngine {
+    /// The generator of `class` in the log, as far as the status shows it.
+    #[must_use]
+    pub fn generator(&self, class: &str) -> Option<u32> {
+        let status = self.status.as_ref()?.generators.iter().find(|status| status.class == class)?;
+        Some(status.generator.unsigned_abs())
+    }
+}
+
 impl DecisionEngineSpec {
     /// The bucket that stores the snapshots.
     #[must_use]

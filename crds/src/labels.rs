@@ -31,8 +31,11 @@ pub const PAUSED: &str = "decree.dev/paused";
 pub const READ_YOUR_WRITES: &str = "decree.dev/read-your-writes";
 /// Engine annotation with the ID of a lost log topic. Abandons that log and accepts its replacement.
 pub const ACCEPT_NEW_LOG: &str = "decree.dev/accept-new-log";
-/// Engine annotation with a protocol level. The log is raised to it once every sidecar supports it.
+/// Engine annotation with the lowest protocol level that the log should have. An engine with keys needs it to cross
+/// level 19.
 pub const PROTOCOL_LEVEL: &str = "decree.dev/protocol-level";
+/// Engine annotation with the highest protocol level that the operator may give the log. It also holds the generators.
+pub const MAX_PROTOCOL_LEVEL: &str = "decree.dev/max-protocol-level";
 /// Engine annotation with the position of a command to skip.
 pub const SKIP: &str = "decree.dev/skip";
 /// Engine annotation with a number. Increasing it restarts the digests, which clears a divergence.

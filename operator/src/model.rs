@@ -11,7 +11,6 @@ mod duration;
 pub(crate) mod env_defaults;
 pub mod feature_files;
 #[cfg(not(decree_quickstart))]
-pub mod generator;
 #[cfg(feature = "controller")]
 pub(crate) mod import;
 pub mod local_api;

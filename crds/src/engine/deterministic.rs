@@ -15,8 +15,8 @@ pub struct Deterministic {
     pub runtime: Runtime,
     /// The rules that derive a command's values: 2, 4, 5, 6 or 7. From 4 on, values do not depend on one-time work,
     /// short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
-    /// Changes are recorded in the log and apply from that position. Default: the one that the class has in the
-    /// log, or else the newest of the log's protocol level. A new log gets 7. See
+    /// Changes are recorded in the log and apply from that position. Default: the newest that the log's protocol level
+    /// has. A class keeps its generator if that is below 5, or if the engine has `decree.dev/max-protocol-level`. See
     /// docs/how-to/upgrade.md#generators.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 2, max = 7))]

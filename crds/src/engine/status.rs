@@ -79,10 +79,6 @@ pub struct DecisionEngineStatus {
     /// docs/how-to/upgrade.md#generators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generators: Vec<GeneratorStatus>,
-    /// Whether the log was started before the sidecars of `sidecar.image` reported their protocol level. Once they
-    /// do, each class that names no generator gets the newest one that they support.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub generators_pending: bool,
     /// Lowest position of a poison command at which an agent has halted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub halted_at: Option<i64>,

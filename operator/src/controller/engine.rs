@@ -203,7 +203,7 @@ impl Outcome {
 fn invalid_spec_plan(fetched: &Fetched, problem: Problem) -> Plan {
     let status = fetched.object.status.as_ref();
     let (topic, log) = status.map(|status| (status.topic.clone(), status.log.clone())).unwrap_or_default();
-    Plan { problems: vec![problem], topic, log, ..Plan::after(status) }
+    Plan { problems: vec![problem], topic, log, ..Plan::default() }
 }
 
 /// Writes the status if it changed, and publishes Events.
@@ -235,8 +235,9 @@ async fn write(
         numbers: progress_due,
         now,
     });
-    status.generators.clone_from(&outcome.plan.generators);
-    status.generators_pending = outcome.plan.generators_pending;
+    if let Some(generators) = &outcome.plan.generators {
+        status.generators.clone_from(generators);
+    }
     status.halted_at = status::halts::lowest_position(fetched, &outcome.remediation.poisoned);
     status.refused_skip = plan::skip::refusal_status(fetched, &outcome.plan.alerts);
     if let Some(rollouts) = &outcome.rollouts {
@@ -278,7 +279,7 @@ fn is_transient(
             && previous.log == status.log
             && previous.skipped == status.skipped
             && previous.rollouts == status.rollouts
-            && previous.generators_pending == status.generators_pending
+            && previous.generators == status.generators
             && previous.broker_quota_pods == status.broker_quota_pods
     });
     let is_working = outcome.waiting.is_some();

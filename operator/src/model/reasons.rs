@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn no_later_problem_gets_a_condition_type_of_its_own() {
-        const RELEASED: usize = 190;
+        const RELEASED: usize = 186;
         let problems = all().filter(|row| Group::of(row.name).is_some());
         let with_own_type = problems.filter(|row| !row.traits.contains(&Trait::SharedCondition));
         assert_eq!(with_own_type.count(), RELEASED, "give a new reason the trait SharedCondition");

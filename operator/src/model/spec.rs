@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_crds::engine::kafka::{CertificateKeys, OAuth, PasswordKeys};
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::features::Features;
 use decree_wire::document::proxy::Proxy;
 use decree_wire::document::{Mechanism, Mode, StateCheck};
-use decree_wire::hook::choose_generator;
 use decree_wire::position::EngineName;
-use decree_wire::settings::{
-    BASE_LEVEL, ClassSettings, Dedup, EVENTS_LEVEL, EventSettings, Settings, TotalsSettings,
-};
+use decree_wire::settings::{ClassSettings, Dedup, EventSettings, Settings, TotalsSettings};
 
 /// An engine whose spec is valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,7 +161,7 @@ pub struct Class {
     pub state_check: Option<StateCheck>,
     /// Settings of the replicating proxy.
     pub proxy: Proxy,
-    /// The class's part of the log's settings entry, at the highest protocol level.
+    /// The class's part of the log's settings entry.
     pub settings: ClassSettings,
 }
 
@@ -187,41 +185,25 @@ impl Engine {
         }
     }
 
-    /// The settings entry for this spec. The version, the level and the totals are left unset, because they
-    /// depend on the agents.
+    /// The settings entry for this spec, at the newest protocol level. The version is left unset, because it depends on
+    /// the agents.
     #[must_use]
     pub fn settings(&self, cluster: &str) -> Settings {
-        self.settings_at(cluster, None)
-    }
-
-    /// The settings that apply to every class.
-    #[cfg(feature = "controller")]
-    pub(crate) fn engine_settings(&self) -> decree_wire::settings::EngineSettings {
-        decree_wire::settings::EngineSettings::decode(self.classes.iter().map(|class| &class.settings))
-    }
-
-    /// Like [`Self::settings`], for a log at this protocol level.
-    #[must_use]
-    pub fn settings_at(&self, cluster: &str, level: Option<u32>) -> Settings {
         let of_class = |class: &Class| {
             let mut settings = class.settings.clone();
             settings.extensions.omit_invalid_attributes = class.batch.is_some();
             settings.extensions.ignore_field_order = true;
-            if let Some(hook) = &mut settings.extensions.deterministic {
-                hook.generator = choose_generator(Some(hook.generator), None, level.unwrap_or(BASE_LEVEL));
-            }
-            settings.at_level(level.unwrap_or(BASE_LEVEL))
+            (class.name.clone(), settings)
         };
         Settings {
             engine: self.name.clone(),
             cluster: cluster.to_owned(),
             version: None,
-            level,
-            totals: None,
-            events: (self.features.events.is_some() && level >= Some(EVENTS_LEVEL))
-                .then(EventSettings::default),
+            level: Some(PROTOCOL_LEVEL),
+            totals: self.totals.clone(),
+            events: self.features.events.is_some().then(EventSettings::default),
             dedup: Dedup::default(),
-            classes: self.classes.iter().map(|class| (class.name.clone(), of_class(class))).collect(),
+            classes: self.classes.iter().map(of_class).collect(),
         }
     }
 }

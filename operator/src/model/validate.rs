@@ -338,11 +338,11 @@ subscriptions:
     #[test]
     fn subscriptions_become_settings_webhooks_and_files() {
         let object = object(SUBSCRIBED);
-        let settings = validate(&object).unwrap().settings_at("c", Some(14));
+        let settings = validate(&object).unwrap().settings("c");
         let stored = |class: &str| json!(settings.classes[class].extensions.subscriptions);
         let pay = json!({
             "methods": ["POST"], "pathPrefix": "/pay/*/now", "statuses": [[200, 299], [404, 404], [409, 409]],
-            "maxBacklog": 1_000_000,
+            "maxBacklog": 1_000_000, "anySpelling": true,
         });
         assert_eq!(stored("a"), json!({"pay": pay, "learn": {"class": "b"}}));
         assert_eq!(stored("b"), json!({"teach": {"types": ["learned"], "class": "a", "path": "/model"}}));
@@ -424,7 +424,7 @@ subscriptions:
     }
 
     #[test]
-    fn schedules_are_validated_and_enter_the_settings_at_their_level() {
+    fn schedules_are_validated_and_enter_the_settings() {
         let with = |schedules: &str| {
             let agents = "[{class: b, app: {port: 80}, apply: {path: /}}, {class: a, app: {port: 80}, apply: {path: /}}]";
             validate(&object(&format!(
@@ -433,17 +433,16 @@ subscriptions:
         };
         let expire = "{name: expire, cron: '@daily', request: {method: post, path: /expire, bodyJson: '{}'}}";
         let engine = with(expire).unwrap();
-        let settings = engine.settings_at("c", Some(9));
+        let settings = engine.settings("c");
         let requests: Vec<_> =
             settings.schedules().map(|(name, s)| (&**name, &*s.method, s.body.as_deref())).collect();
         assert_eq!(requests, [("expire", "POST", Some("{}"))]);
-        assert_eq!(engine.settings_at("c", Some(8)), with("").unwrap().settings_at("c", Some(8)));
 
         let stored = |cron: &str| {
-            let settings = with(&expire.replace("@daily", cron)).unwrap().settings_at("c", Some(9));
+            let settings = with(&expire.replace("@daily", cron)).unwrap().settings("c");
             settings.schedules().map(|(_, schedule)| schedule.timetable.cron.clone()).collect::<Vec<_>>()
         };
-        assert_eq!(stored("5/20 * */1 * MON"), ["5-59/20 * * * MON"], "older sidecars evaluate it too");
+        assert_eq!(stored("5/20 * */1 * MON"), ["5-59/20 * * * MON"]);
         assert_eq!(stored("0 0 30 2 *"), [""; 0]);
 
         let message =
@@ -456,19 +455,17 @@ subscriptions:
     }
 
     #[test]
-    fn the_settings_of_an_importing_engine_say_so_from_level_11() {
+    fn the_settings_of_an_importing_engine_say_so() {
         let spec = "{consensusGroup: {name: g}, import: {}, agents: [{class: a, app: {port: 80}, apply: {path: /}}]}";
         let engine = validate(&object(spec)).unwrap();
-        let imports = |level| engine.settings_at("c", Some(level)).classes["a"].extensions.imports;
-        assert_eq!([10, 11].map(imports), [false, true]);
+        assert!(engine.settings("c").engine_settings().imports);
     }
 
     #[test]
-    fn read_only_enters_the_settings_at_its_level() {
+    fn read_only_enters_the_settings() {
         let spec = "{consensusGroup: {name: g}, readOnly: true, agents: [{class: a, app: {port: 80}, apply: {path: /}}]}";
         let engine = validate(&object(spec)).unwrap();
-        assert!(engine.settings_at("c", Some(10)).is_read_only());
-        assert!(engine.settings_at("c", Some(9)).classes["a"].extensions.is_empty());
+        assert!(engine.settings("c").is_read_only());
     }
 
     #[test]

@@ -22,16 +22,11 @@ use crate::remediation::detector::suspect::{Liveness, View};
 /// The version of this operator and of its matching sidecars.
 pub const BUILD: &str = env!("CARGO_PKG_VERSION");
 
-/// The lowest sidecar protocol level that this operator supports.
-const OLDEST: u32 = 1;
-
-/// The highest protocol level that every agent supports. Nothing above it is written to the log.
+/// The highest protocol level that every agent supports. `None` if there is no agent, or if the level of one is unknown.
 ///
-/// An agent that has not sent a heartbeat is assumed to have the level of another agent with the same image,
-/// or else the lowest supported level.
-#[must_use]
-pub fn level(view: &View, all_pods: &[Arc<Pod>]) -> u32 {
-    levels(view, all_pods).into_iter().map(|(_, level)| level).min().unwrap_or(OLDEST).min(PROTOCOL_LEVEL)
+/// An agent that has not sent a heartbeat is assumed to have the level of another agent with the same image.
+pub(crate) fn level(view: &View, all_pods: &[Arc<Pod>]) -> Option<u32> {
+    levels(view, all_pods).into_iter().map(|(_, level)| level).min()?
 }
 
 /// The names of the pods that keep [`level`] below `needed`. Empty until some agent has sent a heartbeat, because
@@ -40,13 +35,18 @@ pub(crate) fn below_level<'a>(view: &'a View, all_pods: &'a [Arc<Pod>], needed: 
     if view.agents.values().all(|agent| agent.heartbeat.is_none()) {
         return Vec::new();
     }
-    levels(view, all_pods).into_iter().filter(|(_, level)| *level < needed).map(|(pod, _)| pod).collect()
+    levels(view, all_pods)
+        .into_iter()
+        .filter(|(_, level)| *level < Some(needed))
+        .map(|(pod, _)| pod)
+        .collect()
 }
 
 /// Each agent's pod name and its reported or assumed level.
-fn levels<'a>(view: &'a View, all_pods: &'a [Arc<Pod>]) -> Vec<(&'a str, u32)> {
+fn levels<'a>(view: &'a View, all_pods: &'a [Arc<Pod>]) -> Vec<(&'a str, Option<u32>)> {
     let reported = |uid: &String| Some(view.agents.get(uid)?.heartbeat.as_ref()?.level);
-    let reporting = view.agents.iter().filter_map(|(uid, agent)| Some((agent.pod.as_str(), reported(uid)?)));
+    let reporting =
+        view.agents.iter().filter_map(|(uid, agent)| Some((agent.pod.as_str(), Some(reported(uid)?))));
     let mut by_image = BTreeMap::new();
     let mut silent = Vec::new();
     for pod in all_pods.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod)) {
@@ -56,8 +56,7 @@ fn levels<'a>(view: &'a View, all_pods: &'a [Arc<Pod>]) -> Vec<(&'a str, u32)> {
             None => silent.push((pod.metadata.name.as_deref().unwrap_or_default(), &sidecar.image)),
         }
     }
-    let assumed =
-        silent.into_iter().map(|(pod, image)| (pod, by_image.get(image).copied().unwrap_or(OLDEST)));
+    let assumed = silent.into_iter().map(|(pod, image)| (pod, by_image.get(image).copied()));
     reporting.chain(assumed).collect()
 }
 
@@ -69,8 +68,7 @@ pub fn sidecars(view: &View) -> Option<Alert> {
     for agent in live {
         let Some(heartbeat) = &agent.heartbeat else { continue };
         if heartbeat.build != BUILD || heartbeat.level < PROTOCOL_LEVEL {
-            let build = if heartbeat.build.is_empty() { "an unknown build" } else { &heartbeat.build };
-            let build = format!("{build}, level {}", heartbeat.level);
+            let build = format!("{}, level {}", heartbeat.build, heartbeat.level);
             others.entry(build).or_default().push(&agent.pod);
         }
     }
@@ -155,24 +153,16 @@ mod tests {
 
     #[test]
     fn the_level_is_the_lowest_that_any_agent_supports() {
-        assert_eq!(level(&View::default(), &[]), OLDEST, "a future agent may have the oldest level");
-        assert_eq!(level(&view([heartbeat("a", PROTOCOL_LEVEL + 1, BUILD)]), &[]), PROTOCOL_LEVEL);
-        assert_eq!(
-            level(&view([heartbeat("a", OLDEST, BUILD), heartbeat("b", PROTOCOL_LEVEL, BUILD)]), &[]),
-            OLDEST
-        );
+        assert_eq!(level(&View::default(), &[]), None);
+        assert_eq!(level(&view([heartbeat("a", 23, BUILD), heartbeat("b", 22, BUILD)]), &[]), Some(22));
         let pod = [Arc::new(pods::example("c", true))];
-        assert_eq!(
-            level(&view([heartbeat("a", PROTOCOL_LEVEL, BUILD)]), &pod),
-            OLDEST,
-            "c has sent no heartbeat"
-        );
-        let reporting = view([heartbeat("uid-c", PROTOCOL_LEVEL, BUILD)]);
-        assert_eq!(level(&reporting, &pod), PROTOCOL_LEVEL);
+        assert_eq!(level(&view([heartbeat("a", 22, BUILD)]), &pod), None, "c has sent no heartbeat");
+        let reporting = view([heartbeat("uid-c", 22, BUILD)]);
+        assert_eq!(level(&reporting, &pod), Some(22));
         let mut never_ran = pods::example("d", false);
-        assert_eq!(level(&reporting, &[pod[0].clone(), Arc::new(never_ran.clone())]), PROTOCOL_LEVEL);
+        assert_eq!(level(&reporting, &[pod[0].clone(), Arc::new(never_ran.clone())]), Some(22));
         never_ran.spec.as_mut().unwrap().init_containers.as_mut().unwrap()[0].image = Some("old".into());
-        assert_eq!(level(&reporting, &[pod[0].clone(), Arc::new(never_ran)]), OLDEST);
+        assert_eq!(level(&reporting, &[pod[0].clone(), Arc::new(never_ran)]), None);
     }
 
     #[test]

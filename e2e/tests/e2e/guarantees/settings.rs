@@ -94,6 +94,10 @@ fn an_existing_topic_is_adopted_only_if_the_spec_allows_it() -> Result<()> {
         for (name, ..) in &logs {
             let agents = namespace.wait_agents(name, 1, Duration::from_secs(120))?;
             agents[0].wait_recorded(2, TIMEOUT)?;
+            namespace.wait("the newest protocol level", TIMEOUT, || {
+                let status = namespace.get_json("decisionengine", name)?["status"].take();
+                Ok((status["topic"]["settings"]["level"] == decree_wire::PROTOCOL_LEVEL).then_some(()))
+            })?;
         }
         Ok(())
     })

@@ -396,12 +396,7 @@ fn group(spec: &LocalSpec, engine: &Engine, saved: &Saved, agents: &[Agent]) -> 
     let milliseconds = |duration: kube::core::Duration| Duration::from(duration).as_millis() as u64;
     let member = |agent: &Agent| FixedMember { pod: agent.name.clone(), address: agent.peers.to_string() };
     let [authorities, certificate, key] = IDENTITY_FILES.map(String::from);
-    // All sidecars are this build, so no feature has to wait for an upgrade.
-    let settings = Settings {
-        version: engine.version,
-        totals: engine.totals.clone(),
-        ..engine.settings_at(&saved.id, Some(decree_wire::PROTOCOL_LEVEL))
-    };
+    let settings = Settings { version: engine.version, ..engine.settings(&saved.id) };
     Group {
         name: saved.engine.clone(),
         election_timeout_ms: milliseconds(spec.group.election_timeout),

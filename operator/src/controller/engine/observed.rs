@@ -48,6 +48,8 @@ pub struct Fetched {
     pub read: Option<SettingsScan>,
     /// Recent attempts to trim the log topic.
     pub trims: TrimAttempts,
+    /// The newest protocol level that this operator writes.
+    pub newest_level: u32,
     /// When this state was observed.
     pub now: Timestamp,
 }
@@ -70,6 +72,7 @@ impl Fetched {
             deaf: None,
             read: None,
             trims: TrimAttempts::default(),
+            newest_level: decree_wire::PROTOCOL_LEVEL,
             now: Timestamp::UNIX_EPOCH,
         }
     }

@@ -3,10 +3,11 @@
 pub mod acls;
 pub(super) mod action;
 pub(super) mod events;
-pub(super) mod generator;
+mod generator;
 pub mod group;
+mod hooks;
 pub(super) mod import;
-pub(super) mod level;
+mod level;
 pub mod log;
 pub mod mirror;
 pub(super) mod read_only;
@@ -40,8 +41,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
 
 /// Plans one round for an engine.
 pub(super) fn plan_with_rollouts(engine: &Engine, fetched: &Fetched, rollouts: &RolloutPlan) -> Plan {
-    let mut plan = Plan::after(fetched.object.status.as_ref());
-    plan.alerts.extend(generator::stored_alert(&fetched.object));
+    let mut plan = Plan::default();
     let locations = snapshots::locations(engine, fetched, &mut plan.alerts);
     let engine = &*locations.engine;
     let backend = log_backend::of(engine);
@@ -145,6 +145,32 @@ mod tests {
             log: Some((log, settings)),
             heartbeats,
             mirrored: BTreeMap::new(),
+        }
+    }
+
+    /// An engine without a status. Its log began at level 2, and has the settings `last` at position 5.
+    pub(super) fn with_last_settings(last: Settings) -> Fetched {
+        let mut topics = provisioned();
+        let settings = Box::new(Settings { level: None, ..example().settings("cluster") });
+        topics.log.as_mut().unwrap().1 = Scan::Settings { position: 0, settings };
+        let read = SettingsScan { last: Some((5, Box::new(last))), next: 6, end: true, unreadable: None };
+        Fetched { read: Some(read), ..fetched(Some(Ok(topics))) }
+    }
+
+    /// The settings that the plan appends.
+    pub(super) fn appended(plan: &Plan) -> Option<Settings> {
+        plan.actions.iter().find_map(|action| match action {
+            Action::AppendSettings(settings) => Some(Settings::clone(settings)),
+            _ => None,
+        })
+    }
+
+    /// Records what the plan has found out about the log in the status.
+    pub(super) fn store(plan: &Plan, fetched: &mut Fetched) {
+        let status = fetched.object.status.get_or_insert_default();
+        status.topic.clone_from(&plan.topic);
+        if let Some(generators) = &plan.generators {
+            status.generators.clone_from(generators);
         }
     }
 

@@ -15,9 +15,6 @@ rows! {
     Bypassed [Warning]
         "A Service reaches the application directly, so a write through it would change only one pod."
         "Target the port by name, or use `replicate.service`.";
-    CallsNotNormalized []
-        "Recorded calls with a multipart body or a redirect need a higher protocol level."
-        "Raise the level.";
     ClockSkew [Relayed, Warning]
         "A member's clock differs from the leader's by more than 5 seconds."
         "Synchronize the machines.";
@@ -52,8 +49,11 @@ rows! {
         "Decree evicted the pod to rebuild its application."
         "If this is frequent, look for crashes of the application.";
     GeneratorOutdated [Warning]
-        "The hook uses a generator with predictable random values."
+        "A class has a generator with predictable random values, or one that lacks a feature which the class uses."
         "Switch to a current generator, and rotate signing keys.";
+    GeneratorPinned [SharedCondition, Warning]
+        "A class names a generator that is not the newest, so it lacks later fixes."
+        "Remove `app.deterministic.generator`.";
     GroupsNotDeleted []
         "Former pods' consumer groups remain until they expire."
         "Grant the operator's ACLs for consumer groups.";
@@ -66,9 +66,6 @@ rows! {
     HookWarning [Relayed, Warning, Final]
         "The hook found code that it cannot make deterministic, or that slows the class down."
         "Change the code that the message names.";
-    InvalidAttributes []
-        "An invalid attribute reached a batch or an event."
-        "Correct the client, and raise the protocol level.";
     IsolationMissing [Warning]
         "Your own NetworkPolicy selects the agents, so `isolate` creates none."
         "Make yours block the application's port, and turn `isolate` off.";
@@ -99,12 +96,15 @@ rows! {
     PreStopMissing [Warning]
         "Applications may exit before their final snapshot."
         "Roll the workload out again, and make any `preStop` hook of yours wait for `/drained`.";
-    ProtocolLevelHeld [Warning]
-        "The engine lacks fixes that need a higher protocol level."
-        "Raise the level once you no longer need to roll back.";
     ProtocolLevelPending [Warning, FailsProduction]
-        "Some pods lack the protocol level of a configured feature."
-        "Restart them.";
+        "The log cannot rise to the protocol level that it needs. Below level 22, its settings do not change."
+        "Restart the listed pods, or change the annotation that the message names.";
+    ProtocolLevelPinned [SharedCondition, Warning]
+        "The annotation `decree.dev/max-protocol-level` holds back the log's level or a generator."
+        "Remove it once you no longer need to roll back.";
+    ProtocolLevelRefused [SharedCondition, Warning]
+        "`decree.dev/protocol-level` or `decree.dev/max-protocol-level` has a value that is invalid or cannot be met."
+        "Correct or remove it.";
     ReceivesOwnCalls [SharedCondition, Warning]
         "A class receives the commands of a class that it can call, so a call could repeat without end."
         "Set the calling class's `receive`.";
@@ -144,9 +144,6 @@ rows! {
     ScheduleSuspect [Warning]
         "A schedule runs as written, but may not mean what you intended."
         "Check its expression.";
-    SetsNotReclaimed [Relayed, Warning]
-        "Removed set members still count toward the limit on fields."
-        "Allow the Redis user `hdel`, and raise the protocol level.";
     SidecarsOutdated [Warning, FailsProduction]
         "Some sidecars have a different version from the operator."
         "Restart the workload.";

@@ -96,15 +96,13 @@ mod tests {
     }
 
     #[test]
-    fn the_log_gets_the_prefix_and_not_the_url_from_level_22() {
+    fn the_log_gets_the_prefix_and_not_the_url() {
         let streamed = json!({"name": "s", "url": "http://s", "record": true, "stream": true});
         let upstreams = json!([routed("a", "https://A:443/v1/"), streamed]);
         let [hooked, plain] = classes(&upstreams, &json!({"runtime": "Node"})).unwrap().try_into().unwrap();
         assert_eq!(route::list(&hooked.settings.extensions.routed), "a=https://a/v1");
         assert!(plain.settings.extensions.routed.is_empty());
         assert_eq!(plain.settings.extensions.streamed, ["s"]);
-        let older = hooked.settings.at_level(21).extensions;
-        assert_eq!((older.recorded.len(), older.routed.len(), older.streamed.len()), (2, 0, 0));
     }
 
     #[test]

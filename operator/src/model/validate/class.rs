@@ -6,7 +6,7 @@ use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
-use decree_wire::hook::Capability;
+use decree_wire::hook::DEFAULT_GENERATOR;
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
 use decree_wire::receive::{Receive, ReceiveRule};
@@ -253,7 +253,7 @@ fn digest(digest: Digest) -> DigestOf {
     }
 }
 
-/// Unless the class names generator 4 or a later one, the log decides on the generator later.
+/// A class that names no generator gets the newest here. The planner may keep the one in its log instead.
 fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
     let spec = agent.app.deterministic.as_ref()?;
     let generator = spec.generator;
@@ -263,11 +263,7 @@ fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
     );
     let mut hook = HookSettings::default();
     hook.detached = spec.detached.iter().map(request_rule).collect();
-    if let Some(chosen) = generator.map(i32::unsigned_abs)
-        && Capability::StableValues.is_in(chosen)
-    {
-        hook.generator = chosen;
-    }
+    hook.generator = generator.map_or(DEFAULT_GENERATOR, i32::unsigned_abs);
     Some(hook)
 }
 
@@ -291,7 +287,7 @@ mod tests {
             let settings = hook(&agent, &mut errors).unwrap();
             errors.into_message().map_or(Ok(settings.generator), Err)
         };
-        assert_eq!(["null", "2", "4", "5", "6", "7"].map(validated), [1, 1, 4, 5, 6, 7].map(Ok));
+        assert_eq!(["null", "2", "4", "5", "6", "7"].map(validated), [7, 2, 4, 5, 6, 7].map(Ok));
         assert!(validated("3").unwrap_err().contains("generator must be 2, 4, 5, 6 or 7"));
     }
 

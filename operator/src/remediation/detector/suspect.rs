@@ -533,7 +533,7 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         skip: Default::default(),
         rollout: None,
         subscriptions: vec![],
-        level: 1,
+        level: decree_wire::PROTOCOL_LEVEL,
         pod: format!("pod-{uid}"),
         uid: uid.into(),
         class: "opa".into(),

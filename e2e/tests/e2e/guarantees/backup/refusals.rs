@@ -22,9 +22,7 @@ fn an_import_is_refused_by_other_classes_and_leaves_an_ordinary_kafka_log_alone(
             ensure!(run.code == Some(1) && run.stderr.contains(words), "{run:?}");
             Ok(())
         };
-        let mut ordinary = manifests::counter_engine(namespace.cluster(), ENGINE);
-        // With events, even the log of an older sidecar has the protocol level of an import.
-        ordinary["spec"]["events"] = json!({});
+        let ordinary = manifests::counter_engine(namespace.cluster(), ENGINE);
         increment(namespace, &ordinary, "before")?;
         cli.script("decree export policy -n shop -o policy.decree")?;
 

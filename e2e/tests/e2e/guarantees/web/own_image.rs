@@ -1,11 +1,11 @@
-//! The generator and the protocol level of a new engine that sets `sidecar.image`.
+//! The generator of a new engine that sets `sidecar.image`, and what holds it back.
 
 use anyhow::{Result, ensure};
-use decree_e2e::TestCluster;
-use decree_e2e::fixtures::agents::status_of;
-use decree_e2e::fixtures::cli::Cli;
+use decree_crds::labels::MAX_PROTOCOL_LEVEL;
 use decree_e2e::fixtures::guides::Backend;
-use decree_e2e::fixtures::manifests;
+use decree_e2e::{Namespace, TestCluster};
+use decree_wire::OLDEST_WRITTEN_LEVEL;
+use decree_wire::hook::DEFAULT_GENERATOR;
 use serde_json::{Value, json};
 
 use super::{ENGINE, TIMEOUT, book, deployment, engine, wait_bookings};
@@ -24,23 +24,10 @@ fn a_new_engine_gets_the_newest_generator_on_kafka() -> Result<()> {
 
 fn gets_the_newest_generator(backend: Backend) -> Result<()> {
     TestCluster::of_test()?.in_namespace("own-image", |namespace| {
-        let mut engine = engine()?;
-        let spec = &mut engine["spec"];
-        spec["sidecar"] = json!({"image": namespace.cluster().image("sidecar")});
-        spec["snapshots"] = Value::Null;
-        spec["agents"][0]["snapshot"] = Value::Null;
-        spec["agents"][0]["app"]["volumeCheck"] = Value::Null;
-        namespace.apply_on(engine, backend)?;
+        namespace.apply_on(own_image_engine(namespace)?, backend)?;
         namespace.apply(&deployment(namespace)?.to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-        namespace.wait("generator 7", TIMEOUT, || {
-            let engine = namespace.get_json("decisionengine", ENGINE)?;
-            let status = &engine["status"];
-            ensure!(status["generators"] == json!([{"class": "app", "generator": 7}]), "{status}");
-            ensure!(status["generatorsPending"].is_null(), "{status}");
-            ensure!(status_of(&engine, "GeneratorOutdated").is_none(), "{status}");
-            Ok(Some(()))
-        })?;
+        wait_generator(namespace, DEFAULT_GENERATOR, None)?;
         book(namespace, "/late", "1")?;
         wait_bookings(namespace, &agents, &json!([["late", 0]]))
     })
@@ -48,28 +35,48 @@ fn gets_the_newest_generator(backend: Backend) -> Result<()> {
 
 #[test]
 #[ignore = "needs a cluster and Python: cargo verify"]
-fn a_resync_says_that_it_raises_the_level() -> Result<()> {
-    TestCluster::of_test()?.in_namespace("resync-level", |namespace| {
-        let mut engine = engine()?;
-        engine["spec"]["sidecar"] = json!({"image": namespace.cluster().image("sidecar")});
-        engine["spec"]["agents"][0]["app"]["deterministic"]["generator"] = json!(4);
+fn a_pin_holds_the_generator_until_it_is_removed() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("pinned", |namespace| {
+        let mut engine = own_image_engine(namespace)?;
+        engine["metadata"]["annotations"] = json!({MAX_PROTOCOL_LEVEL: OLDEST_WRITTEN_LEVEL.to_string()});
+        engine["spec"]["agents"][0]["app"]["deterministic"]["generator"] = json!(6);
         namespace.apply_on(engine, Backend::Raft)?;
-        namespace
-            .apply(&manifests::with_state_volume(deployment(namespace)?, &["/state/app.db"]).to_string())?;
+        namespace.apply(&deployment(namespace)?.to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-        book(namespace, "/bookings", "1")?;
+        wait_generator(namespace, 6, Some("GeneratorPinned"))?;
 
-        let cli = Cli::new(namespace)?;
-        let warns = |pod: &str, flag: &str| -> Result<bool> {
-            let output = cli.script(&format!("decree resync {ENGINE} -n shop --from {pod} {flag} 2>&1"))?;
-            Ok(output.contains("raises the log to protocol level 20"))
-        };
-        ensure!(warns(&agents[0].pod, "--dry-run")?);
-        ensure!(warns(&agents[0].pod, "--yes")?);
-        let warns_again = namespace.wait("another dry run", TIMEOUT, || {
-            warns(&namespace.wait_agents(ENGINE, 3, TIMEOUT)?[0].pod, "--dry-run").map(Some)
-        })?;
-        ensure!(!warns_again, "the level was not raised");
-        Ok(())
+        let patch =
+            json!([{"op": "remove", "path": "/spec/agents/0/app/deterministic/generator"}]).to_string();
+        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "--patch", &patch])?;
+        wait_generator(namespace, 6, Some("ProtocolLevelPinned"))?;
+
+        namespace.kubectl(&["annotate", "decisionengine", ENGINE, &format!("{MAX_PROTOCOL_LEVEL}-")])?;
+        wait_generator(namespace, DEFAULT_GENERATOR, None)?;
+        book(namespace, "/late", "1")?;
+        wait_bookings(namespace, &agents, &json!([["late", 0]]))
+    })
+}
+
+fn own_image_engine(namespace: &Namespace) -> Result<Value> {
+    let mut engine = engine()?;
+    let spec = &mut engine["spec"];
+    spec["sidecar"] = json!({"image": namespace.cluster().image("sidecar")});
+    spec["snapshots"] = Value::Null;
+    spec["agents"][0]["snapshot"] = Value::Null;
+    spec["agents"][0]["app"]["volumeCheck"] = Value::Null;
+    Ok(engine)
+}
+
+/// Waits until the status shows `generator`, and no reason but `held_by` says that it is held back.
+fn wait_generator(namespace: &Namespace, generator: u32, held_by: Option<&str>) -> Result<()> {
+    namespace.wait(&format!("generator {generator}"), TIMEOUT, || {
+        let engine = namespace.get_json("decisionengine", ENGINE)?;
+        let status = &engine["status"];
+        ensure!(status["generators"] == json!([{"class": "app", "generator": generator}]), "{status}");
+        let conditions = status["conditions"].to_string();
+        for reason in ["GeneratorOutdated", "GeneratorPinned", "ProtocolLevelPinned"] {
+            ensure!(conditions.contains(reason) == (held_by == Some(reason)), "{conditions}");
+        }
+        Ok(Some(()))
     })
 }

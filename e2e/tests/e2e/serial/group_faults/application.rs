@@ -9,7 +9,7 @@ use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
-use decree_wire::settings::CONCURRENCY_LEVEL;
+use decree_wire::PROTOCOL_LEVEL;
 use serde_json::{Value, json};
 
 use super::injector::{AGENTS, Target};
@@ -59,7 +59,7 @@ impl Application {
                 namespace.wait("the keys to be in the log", TIMEOUT, || {
                     let engine = namespace.get_json("decisionengine", each.name())?;
                     let level = engine["status"]["log"]["settings"]["level"].as_u64();
-                    Ok((level >= Some(u64::from(CONCURRENCY_LEVEL))).then_some(()))
+                    Ok((level == Some(u64::from(PROTOCOL_LEVEL))).then_some(()))
                 })?;
             }
             Ok(service)

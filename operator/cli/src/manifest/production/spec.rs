@@ -3,7 +3,6 @@
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
 use decree_crds::engine::deterministic::Runtime;
-use decree_operator::model::generator::in_status;
 use decree_operator::model::spellings::compares_files;
 use decree_wire::hook::Capability;
 
@@ -72,9 +71,8 @@ fn class(engine: &DecisionEngine, agent: &Agent) -> Vec<Finding> {
 /// If the spec names no generator, the status has the log's. A manifest without a status is taken for a new log.
 pub(super) fn generator(engine: &DecisionEngine, agent: &Agent) -> Option<Finding> {
     let hook = agent.app.deterministic.as_ref()?;
-    let known = hook.generator.map(i32::unsigned_abs).or_else(|| in_status(engine, &agent.class));
-    let has_default_image = engine.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
-    if known.map_or(has_default_image, |generator| Capability::SignatureNonces.is_in(generator)) {
+    let known = hook.generator.map(i32::unsigned_abs).or_else(|| engine.generator(&agent.class));
+    if known.is_none_or(|generator| Capability::SignatureNonces.is_in(generator)) {
         return None;
     }
     let name = &agent.class;

@@ -56,10 +56,9 @@ LocalApiUnrestricted | {engine: {spec: {restrictLocalApi: false}}}
 LocalApiOpened | {class: {localApi: [Commands]}}
 ProcessesShared | {pods: {spec: {template: {spec: {shareProcessNamespace: true}}}}}
 | {class: {app: {deterministic: {runtime: Java}}}}
-SigningKeysExposed | {class: {app: {deterministic: {runtime: Java}}}, engine: {spec: {sidecar: {image: 'older:1'}}}}
-SigningKeysExposed | {class: {app: {deterministic: {runtime: Java}}}, engine: {status: {log: {settings: {level: 19}}}}}
-| {class: {app: {deterministic: {runtime: Java}}}, engine: {status: {log: {settings: {level: 20}}}}}
-SigningKeysExposed | {class: {app: {deterministic: {runtime: Java}}}, engine: {status: {log: {settings: {level: 20}}, conditions: [{type: GeneratorOutdated, status: 'True', reason: GeneratorOutdated, lastTransitionTime: '2026-01-01T00:00:00Z', message: Class a keeps generator 2 from its log.}]}}}
+| {class: {app: {deterministic: {runtime: Java}}}, engine: {spec: {sidecar: {image: 'mirror:1'}}}}
+| {class: {app: {deterministic: {runtime: Java}}}, engine: {status: {generators: [{class: a, generator: 5}]}}}
+SigningKeysExposed | {class: {app: {deterministic: {runtime: Java}}}, engine: {status: {generators: [{class: a, generator: 2}]}}}
 SigningKeysExposed | {class: {app: {deterministic: {runtime: Java, generator: 4}}}}
 GeneratorOutdated | {class: {app: {deterministic: {runtime: Python, generator: 4}}}}
 | {class: {app: {deterministic: {runtime: Java, generator: 5}}}}

@@ -20,7 +20,7 @@ use crate::controller::engine::mirror::{GroupTopics, wanted};
 use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::group::{self, Verdict};
-use crate::controller::engine::plan::{generator, import, mirror, settings};
+use crate::controller::engine::plan::{import, mirror, settings};
 use crate::model::conditions::Problem;
 use crate::model::sidecar_config::Log;
 use crate::model::spec::Engine;
@@ -154,10 +154,8 @@ impl RaftLog<'_> {
                     && let Some(problem) = import::group_conflict(fetched, genesis.position(0), &first)
                 {
                     plan.problems.push(problem);
-                } else if let Some(effective) =
-                    settings::plan(self.engine, fetched, position, &first, &id, &mut recorded, plan)
-                {
-                    generator::record(&effective, fetched, plan);
+                } else {
+                    settings::plan(self.engine, fetched, position, &first, &id, &mut recorded, plan);
                 }
             }
             Verdict::Unsettled => settings::plan_first(self.engine, fetched, plan),

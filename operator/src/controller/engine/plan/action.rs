@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use decree_crds::engine::status::{
-    DecisionEngineStatus, GeneratorStatus, LogStatus, PlaceStatus, TopicStatus,
-};
+use decree_crds::engine::status::{GeneratorStatus, LogStatus, PlaceStatus, TopicStatus};
 use decree_kafka::Connection;
 use decree_pulsar::Retention;
 use decree_wire::settings::Settings;
@@ -84,10 +82,8 @@ pub struct Plan {
     pub skipped: Option<Vec<PlaceStatus>>,
     /// The highest position that any agent has ever reported. `None` keeps the previous value.
     pub passed: Option<PlaceStatus>,
-    /// The generators to record in the status.
-    pub generators: Vec<GeneratorStatus>,
-    /// Whether the classes' generators wait for the first heartbeats.
-    pub generators_pending: bool,
+    /// The generators in the effective settings. `None` keeps the previous value.
+    pub generators: Option<Vec<GeneratorStatus>>,
     /// The group's leader.
     pub leader: Option<Agent>,
     /// The heartbeat source to subscribe to.
@@ -100,16 +96,4 @@ pub struct Plan {
     pub waiting: Option<&'static str>,
     /// Whether the settings entry to append only repeats the effective one, so that the log can be trimmed.
     pub renews_settings: bool,
-}
-
-impl Plan {
-    /// A plan without actions, which keeps the generators of the stored status.
-    pub(crate) fn after(status: Option<&DecisionEngineStatus>) -> Self {
-        let Some(status) = status else { return Self::default() };
-        Self {
-            generators: status.generators.clone(),
-            generators_pending: status.generators_pending,
-            ..Self::default()
-        }
-    }
 }

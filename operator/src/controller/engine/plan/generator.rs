@@ -1,294 +1,231 @@
-//! Gives a generator to each class whose spec names none, and reports those that keep an older one. No I/O.
+//! Chooses the generator of each class with a hook, and reports the classes that lack the newest. No I/O.
 //!
-//! A log on a topic starts before any pod, so the operator cannot know what the sidecars of `sidecar.image` support.
-//! Such a log starts with an old generator, and `status.generatorsPending` lets it change once, when they report.
+//! A class gets the newest generator of the log's level, with three exceptions:
+//!
+//! - Its spec names a generator.
+//! - The engine has `decree.dev/max-protocol-level`.
+//! - Its generator is below 5. Its owner may first have to rotate signing keys, or give several workers a volume.
 
-use super::action::Plan;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::GeneratorStatus;
-use decree_wire::hook::{
-    Capability, GENERATOR_2_LEVEL, GENERATOR_4_LEVEL, GENERATOR_5_LEVEL, GENERATOR_6_LEVEL,
-    GENERATOR_7_LEVEL, choose_generator,
-};
-use decree_wire::settings::{ClassExtensions, DETERMINISTIC_LEVEL, Settings};
+use decree_wire::hook::{Capability, choose_generator};
+use decree_wire::settings::{ClassExtensions, Settings};
 
-use crate::controller::conditions::find_true;
+use super::level;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
-use crate::model::generator::{CONDITION, message_prefix};
-use crate::remediation::outdated;
+use crate::model::spec::Engine;
 
-/// The deterministic classes whose spec names no generator.
-fn unset(object: &DecisionEngine) -> impl Iterator<Item = &str> {
-    let agents = object.spec.agents.iter();
-    agents
-        .filter(|agent| agent.app.deterministic.as_ref().is_some_and(|hook| hook.generator.is_none()))
-        .map(|agent| agent.class.as_str())
+/// The generator that the spec names for `class`.
+fn named(object: &DecisionEngine, class: &str) -> Option<u32> {
+    let agent = object.spec.agents.iter().find(|agent| agent.class == class)?;
+    agent.app.deterministic.as_ref()?.generator.map(i32::unsigned_abs)
 }
 
-/// Completes the `wanted` settings. `current` returns the generator that a class has in the log.
-pub(super) fn inherit(wanted: &mut Settings, object: &DecisionEngine, current: impl Fn(&str) -> Option<u32>) {
+fn awaits_owner(generator: u32) -> bool {
+    !Capability::SignatureNonces.is_in(generator)
+}
+
+/// Sets the generators of the `wanted` settings. `current` returns the one that a class has in the log.
+pub(super) fn choose(wanted: &mut Settings, fetched: &Fetched, current: impl Fn(&str) -> Option<u32>) {
     let level = wanted.level();
-    for name in unset(object) {
-        let class = wanted.classes.get_mut(name);
-        if let Some(hook) = class.and_then(|class| class.extensions.deterministic.as_mut()) {
-            hook.generator = choose_generator(None, current(name), level);
-        }
+    let is_pinned = level::is_pinned(fetched);
+    for (name, class) in &mut wanted.classes {
+        let Some(hook) = &mut class.extensions.deterministic else { continue };
+        let kept = current(name).filter(|generator| is_pinned || awaits_owner(*generator));
+        hook.generator = choose_generator(named(&fetched.object, name), kept, level);
     }
 }
 
-/// The level of the newest generator that every sidecar supports. `None` if that is unknown, or no class would get it.
-pub(super) fn newest_level(fetched: &Fetched) -> Option<u32> {
-    unset(&fetched.object).next()?;
-    let supported = outdated::level(&fetched.view, &fetched.pods);
-    let levels = [
-        GENERATOR_7_LEVEL,
-        GENERATOR_6_LEVEL,
-        GENERATOR_5_LEVEL,
-        GENERATOR_4_LEVEL,
-        GENERATOR_2_LEVEL,
-        DETERMINISTIC_LEVEL,
-    ];
-    levels.into_iter().find(|level| *level <= supported)
-}
-
-/// Whether a class names no generator, and the sidecars have not reported which ones they support.
-pub(super) fn awaits_sidecars(fetched: &Fetched) -> bool {
-    unset(&fetched.object).next().is_some() && newest_level(fetched).is_none()
-}
-
-/// Records the generators of the `effective` settings, which must be those that this round wants.
-pub(crate) fn record(effective: &Settings, fetched: &Fetched, plan: &mut Plan) {
+/// The value of `status.generators` for the `effective` settings.
+pub(super) fn status(effective: &Settings) -> Vec<GeneratorStatus> {
     let of_class = |class: &String| {
         Some(GeneratorStatus { class: class.clone(), generator: effective.generator(class)?.cast_signed() })
     };
-    plan.generators = effective.classes.keys().filter_map(of_class).collect();
-    plan.generators_pending &= awaits_sidecars(fetched);
+    effective.classes.keys().filter_map(of_class).collect()
 }
 
-/// Repeats the stored condition. An older operator reads the generators from it, so it must outlast an outage.
-pub(super) fn stored_alert(object: &DecisionEngine) -> Option<Alert> {
-    let condition = find_true(&object.status.as_ref()?.conditions, CONDITION)?;
-    Some(Alert { reason: CONDITION, message: condition.message.clone() })
-}
-
-/// Replaces the [stored alert](stored_alert) with one for these `settings`.
-pub(super) fn report(settings: &Settings, object: &DecisionEngine, alerts: &mut Vec<Alert>) {
-    alerts.retain(|alert| alert.reason != CONDITION);
-    let mut sentences = Vec::new();
-    let mut has_weak_signatures = false;
-    let mut lacks_calls = false;
-    for class in unset(object) {
-        let Some(generator) = settings.generator(class) else { continue };
-        let is_weak = !Capability::SignatureNonces.is_in(generator);
-        let is_lacking = settings.classes.get(class).is_some_and(|class| {
-            let ClassExtensions { routed, streamed, .. } = &class.extensions;
-            !routed.is_empty() && !Capability::Routes.is_in(generator)
-                || !streamed.is_empty() && !Capability::StreamedCalls.is_in(generator)
-        });
-        if is_weak || is_lacking {
-            sentences.push(format!("{}{generator} from its log.", message_prefix(class)));
+/// Reports each class whose generator in the `wanted` settings is not the newest, or not the one that it names.
+pub(super) fn report(engine: &Engine, fetched: &Fetched, wanted: &Settings) -> Vec<Alert> {
+    let newest = choose_generator(None, None, wanted.level());
+    let mut alerts = Vec::new();
+    for (name, class) in &wanted.classes {
+        let Some(generator) = wanted.generator(name) else { continue };
+        let named = named(&fetched.object, name);
+        if let Some(named) = named.filter(|named| *named > generator) {
+            let message = format!(
+                "Class {name} names generator {named}, and has {generator} until the log's protocol level rises."
+            );
+            alerts.push(Alert { reason: level::PENDING, message });
+        } else if let Some(alert) = outdated(name, generator, &class.extensions, newest) {
+            alerts.push(alert);
+        } else if generator < newest && named.is_some() {
+            let message = format!(
+                "Class {name} names generator {generator}, so it lacks the fixes of generator {newest}. Remove \
+                 app.deterministic.generator to get each new one."
+            );
+            alerts.push(Alert { reason: "GeneratorPinned", message });
+        } else if generator < newest {
+            let held = format!("class {name} at generator {generator}, although {newest} is available");
+            alerts.push(level::pinned(engine, &held));
         }
-        has_weak_signatures |= is_weak;
-        lacks_calls |= is_lacking;
     }
-    if sentences.is_empty() {
-        return;
+    alerts
+}
+
+/// Reports a generator that is unsafe, or that lacks a feature which the class uses.
+fn outdated(name: &str, generator: u32, class: &ClassExtensions, newest: u32) -> Option<Alert> {
+    let lacks_routes = !class.routed.is_empty() && !Capability::Routes.is_in(generator);
+    let lacks_streams = !class.streamed.is_empty() && !Capability::StreamedCalls.is_in(generator);
+    let mut gaps = Vec::new();
+    if awaits_owner(generator) {
+        gaps.push("Its signatures can reveal their key: see docs/how-to/upgrade.md#switch-to-generator-5.");
     }
-    if has_weak_signatures {
-        sentences.push("Its signatures can reveal their key.".into());
+    if lacks_routes || lacks_streams {
+        gaps.push("The matchUrl and stream of upstreams do not take effect in it.");
     }
-    if lacks_calls {
-        sentences.push("The matchUrl and stream of upstreams do not take effect in it.".into());
-    }
-    let needed = if lacks_calls { Capability::Routes } else { Capability::SignatureNonces };
-    sentences.push(format!("Set app.deterministic.generator to {} or later.", needed.first_generator()));
-    alerts.push(Alert { reason: CONDITION, message: sentences.join(" ") });
+    (!gaps.is_empty()).then(|| Alert {
+        reason: "GeneratorOutdated",
+        message: format!(
+            "Class {name} has generator {generator}. {} Set app.deterministic.generator to {newest}.",
+            gaps.join(" ")
+        ),
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use decree_crds::engine::status::{SettingsStatus, TopicStatus};
+    use decree_crds::engine::status::SettingsStatus;
     use decree_wire::settings::HookSettings;
 
-    use super::super::tests::{action_names, fetched, provisioned};
-    use super::super::{Action, Plan, level, plan};
+    use super::super::level::tests::{pinning, with_agents};
+    use super::super::settings::first_settings;
+    use super::super::tests::{action_names, appended, store, with_last_settings};
+    use super::super::{Plan, plan};
     use super::*;
-    use crate::backend::log::{Error, Scan};
-    use crate::controller::cache::engines::SettingsScan;
-    use crate::controller::conditions;
-    use crate::model::generator::in_status;
-    use crate::model::spec::{Engine, example};
+    use crate::backend::log::Error;
+    use crate::model::spec::example;
 
-    fn engine(generator: u32) -> Engine {
-        let mut hook = HookSettings::default();
-        hook.generator = generator;
+    fn engine() -> Engine {
         let mut engine = example();
-        engine.classes[0].settings.extensions.deterministic = Some(hook);
+        engine.classes[0].settings.extensions.deterministic = Some(HookSettings::default());
         engine
     }
 
-    /// As validated from a spec that names no generator.
-    fn unnamed() -> Engine {
-        engine(HookSettings::default().generator)
-    }
-
-    fn settings(generator: u32, level: u32) -> Box<Settings> {
-        Box::new(engine(generator).settings_at("cluster", Some(level)))
-    }
-
-    /// An engine without a status or a generator. Its log begins with generator 1 and has `last` at position 5.
-    fn recreated(last: Box<Settings>) -> Fetched {
-        let mut topics = provisioned();
-        topics.log.as_mut().unwrap().1 = Scan::Settings { position: 0, settings: settings(1, 8) };
-        let mut state = fetched(Some(Ok(topics)));
+    /// An engine without a status, whose spec names no generator and whose pod has level 22.
+    fn in_log(generator: u32, level: u32) -> Fetched {
+        let mut last = Settings { level: Some(level), ..engine().settings("cluster") };
+        last.classes.get_mut("opa").unwrap().extensions.deterministic.as_mut().unwrap().generator = generator;
+        let mut state = with_agents(&[22], with_last_settings(last));
         let agents = "[{class: opa, app: {port: 80, deterministic: {runtime: Node}}}]";
         state.object.spec.agents = serde_yaml::from_str(agents).unwrap();
-        state.read = Some(SettingsScan { last: Some((5, last)), next: 6, end: true, unreadable: None });
         state
     }
 
-    fn store(plan: &Plan, state: &mut Fetched) {
-        let status = state.object.status.get_or_insert_default();
-        status.topic.clone_from(&plan.topic);
-        status.conditions.clear();
-        for alert in &plan.alerts {
-            let mut condition = conditions::example(&[(alert.reason, "True")]).remove(0);
-            condition.message.clone_from(&alert.message);
-            status.conditions.push(condition);
-        }
+    fn naming(generator: i32, mut state: Fetched) -> Fetched {
+        state.object.spec.agents[0].app.deterministic.as_mut().unwrap().generator = Some(generator);
+        state
+    }
+
+    /// The generator in the appended settings, and the reported reasons.
+    fn outcome(state: &Fetched) -> (Option<u32>, Vec<&'static str>) {
+        let planned = plan(&engine(), state);
+        let generator = appended(&planned).and_then(|settings| settings.generator("opa"));
+        (generator, planned.alerts.iter().map(|alert| alert.reason).collect())
     }
 
     fn log_actions(plan: &Plan) -> Vec<&'static str> {
         action_names(plan).into_iter().filter(|name| ["read", "settings"].contains(name)).collect()
     }
 
-    fn appended(plan: &Plan) -> Option<u32> {
-        plan.actions.iter().find_map(|action| match action {
-            Action::AppendSettings(settings) => settings.generator("opa"),
-            _ => None,
-        })
+    #[test]
+    fn a_new_log_starts_with_the_newest_generator_unless_the_class_names_one() {
+        let first = |state: &Fetched| first_settings(&engine(), state).generator("opa");
+        let mut state = pinning("22", with_agents(&[], in_log(2, 11)));
+        state.object.spec.sidecar.image = Some("mirror/sidecar".into());
+        assert_eq!(first(&state), Some(7));
+        assert_eq!(first(&naming(2, state)), Some(2));
     }
 
     #[test]
-    fn a_new_log_starts_with_the_newest_generator_unless_its_image_is_unknown() {
-        let mut state = recreated(settings(2, 11));
-        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(7));
-        state.object.spec.sidecar.image = Some("sidecar:older".into());
-        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(1));
-        state.object.spec.sidecar.image = None;
-        state.object.spec.agents[0].app.deterministic.as_mut().unwrap().generator = Some(2);
-        assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(2));
-    }
-
-    #[test]
-    fn a_recreated_engine_keeps_and_reports_the_generator_of_the_last_entry() {
-        for (generator, level) in [(1, 10), (2, 11), (2, 20), (4, 19), (4, 20), (5, 20), (5, 21)] {
-            let mut state = recreated(settings(generator, level));
-            let planned = plan(&unnamed(), &state);
-            assert_eq!(log_actions(&planned), [""; 0], "{generator} at {level}");
-            assert_eq!(planned.alerts.iter().any(|alert| alert.reason == CONDITION), generator < 5);
-            store(&planned, &mut state);
-            assert_eq!(in_status(&state.object, "opa"), Some(generator));
-
-            let mut changed = unnamed();
-            changed.classes[0].settings.max_attempts = 3;
-            assert_eq!(appended(&plan(&changed, &state)), Some(generator));
-            state.read = None;
-            assert_eq!(log_actions(&plan(&unnamed(), &state)), [""; 0], "after a restart");
+    fn a_class_from_generator_5_on_gets_the_newest() {
+        for (generator, level) in [(5, 20), (6, 21), (5, 22), (6, 22)] {
+            assert_eq!(outcome(&in_log(generator, level)), (Some(7), vec![]), "{generator} at {level}");
         }
+        assert_eq!(outcome(&in_log(7, 22)), (None, vec![]));
     }
 
     #[test]
-    fn routes_are_reported_until_the_class_has_their_generator() {
-        let mut routing = unnamed();
+    fn a_class_below_generator_5_waits_for_its_owner_while_the_level_rises() {
+        for (generator, level, kept) in [(1, 10, 2), (2, 11, 2), (4, 19, 4)] {
+            assert_eq!(outcome(&in_log(generator, level)), (Some(kept), vec!["GeneratorOutdated"]));
+        }
+        assert_eq!(outcome(&in_log(4, 22)), (None, vec!["GeneratorOutdated"]));
+        assert_eq!(outcome(&naming(7, in_log(4, 22))), (Some(7), vec![]));
+    }
+
+    #[test]
+    fn a_pin_holds_the_generator_unless_the_class_names_another() {
+        assert_eq!(outcome(&pinning("22", in_log(6, 22))), (None, vec!["ProtocolLevelPinned"]));
+        assert_eq!(outcome(&pinning("22", in_log(5, 20))), (Some(5), vec!["ProtocolLevelPinned"]));
+        assert_eq!(outcome(&pinning("22", in_log(7, 22))), (None, vec![]));
+        assert_eq!(outcome(&pinning("22", naming(7, in_log(6, 22)))), (Some(7), vec![]));
+    }
+
+    #[test]
+    fn a_named_generator_is_kept_and_reported_unless_it_is_the_newest() {
+        assert_eq!(outcome(&naming(6, in_log(6, 22))), (None, vec!["GeneratorPinned"]));
+        assert_eq!(outcome(&naming(5, in_log(7, 22))), (Some(5), vec!["GeneratorPinned"]));
+        assert_eq!(outcome(&naming(4, in_log(4, 22))), (None, vec!["GeneratorOutdated"]));
+        assert_eq!(outcome(&naming(7, in_log(7, 22))), (None, vec![]));
+    }
+
+    #[test]
+    fn a_named_generator_waits_for_its_level() {
+        assert_eq!(outcome(&naming(8, in_log(7, 22))), (None, vec![level::PENDING]));
+    }
+
+    #[test]
+    fn routes_are_reported_while_the_class_lacks_their_generator() {
+        let mut routing = engine();
         routing.classes[0].settings.extensions.routed.insert("llm".into(), "https://llm".into());
-        let message = |generator| {
-            let alerts = plan(&routing, &recreated(settings(generator, 22))).alerts;
-            alerts.into_iter().find(|alert| alert.reason == CONDITION).map(|alert| alert.message)
-        };
-        let expected = "Class opa keeps generator 6 from its log. The matchUrl and stream of upstreams do not take \
-                        effect in it. Set app.deterministic.generator to 7 or later.";
-        assert_eq!(message(6).as_deref(), Some(expected));
-        assert_eq!(message(7), None);
+        let message = "Class opa has generator 6. The matchUrl and stream of upstreams do not take effect in it. Set \
+                       app.deterministic.generator to 7.";
+        let expected = Alert { reason: "GeneratorOutdated", message: message.into() };
+        assert_eq!(plan(&routing, &pinning("22", in_log(6, 22))).alerts, [expected]);
+        assert_eq!(plan(&routing, &in_log(6, 22)).alerts, []);
     }
 
     #[test]
     fn nothing_is_appended_before_the_log_has_been_read() {
-        let mut state = recreated(settings(4, 20));
+        let mut state = in_log(4, 20);
         state.read.as_mut().unwrap().end = false;
-        assert_eq!(log_actions(&plan(&unnamed(), &state)), ["read"]);
+        assert_eq!(log_actions(&plan(&engine(), &state)), ["read"]);
         state.read = None;
-        assert_eq!(log_actions(&plan(&unnamed(), &state)), ["read"]);
+        assert_eq!(log_actions(&plan(&engine(), &state)), ["read"]);
     }
 
     #[test]
-    fn the_status_keeps_the_generator_through_an_outage_and_the_loss_of_the_entry() {
-        let mut state = recreated(settings(4, 20));
-        let settled = plan(&unnamed(), &state);
-        store(&settled, &mut state);
+    fn the_status_keeps_the_generator_through_a_restart_an_outage_and_the_loss_of_the_entry() {
+        let mut state = in_log(4, 22);
+        store(&plan(&engine(), &state), &mut state);
+        let scan = state.read.take();
+        assert_eq!(log_actions(&plan(&engine(), &state)), [""; 0], "after a restart");
+
         let topics = state.topics.replace(Err(Error::Unreachable("x".into())));
-        let outage = plan(&unnamed(), &state);
-        assert_eq!(appended(&outage), None);
-        assert!(outage.alerts.contains(&stored_alert(&state.object).unwrap()));
-
+        store(&plan(&engine(), &state), &mut state);
         state.topics = topics;
+        state.read = scan;
         state.read.as_mut().unwrap().last = None;
-        let topic: &mut TopicStatus = state.object.status.as_mut().unwrap().topic.as_mut().unwrap();
+        let topic = state.object.status.as_mut().unwrap().topic.as_mut().unwrap();
         topic.settings = topic.settings.take().map(SettingsStatus::invalidated);
-        assert_eq!(appended(&plan(&unnamed(), &state)), Some(4));
-    }
-
-    /// Plans a round, and stores its status.
-    fn reconcile(state: &mut Fetched) -> Plan {
-        let planned = plan(&unnamed(), state);
-        store(&planned, state);
-        let status = state.object.status.as_mut().unwrap();
-        status.generators.clone_from(&planned.generators);
-        status.generators_pending = planned.generators_pending;
-        planned
+        assert_eq!(outcome(&state).0, Some(4));
     }
 
     #[test]
-    fn the_status_has_the_generator_without_the_condition() {
-        for (generator, level) in [(4, 20), (5, 21), (6, 21), (6, 22), (7, 22)] {
-            let mut state = recreated(settings(generator, level));
-            assert_eq!(appended(&reconcile(&mut state)), None);
-            state.object.status.as_mut().unwrap().conditions.clear();
-            assert_eq!(in_status(&state.object, "opa"), Some(generator));
-        }
-    }
-
-    #[test]
-    fn a_new_log_with_its_own_image_gets_the_newest_generator_once_its_sidecars_report() {
-        for (reported, generator, level) in [(22, 7, 22), (21, 6, 21), (20, 5, 20), (19, 4, 17), (15, 2, 11)]
-        {
-            let mut state = recreated(settings(1, 8));
-            state.object.spec.sidecar.image = Some("mirror/sidecar".into());
-            let mut first = Plan::default();
-            super::super::settings::plan_first(&unnamed(), &state, &mut first);
-            state.object.status.as_mut().unwrap().generators_pending = first.generators_pending;
-            assert_eq!(appended(&reconcile(&mut state)), None);
-
-            state.view = level::tests::agents(&[22, reported]).view;
-            assert_eq!(level::first_settings(&unnamed(), &state).generator("opa"), Some(generator));
-            assert_eq!(appended(&reconcile(&mut state)), Some(generator));
-            state.read.as_mut().unwrap().last = Some((6, settings(generator, level)));
-            assert_eq!(appended(&reconcile(&mut state)), None);
-            assert!(!state.object.status.as_ref().unwrap().generators_pending);
-
-            state.view = level::tests::agents(&[22, 22]).view;
-            assert_eq!(appended(&reconcile(&mut state)), None, "an upgrade alone");
-        }
-    }
-
-    #[test]
-    fn an_existing_log_with_its_own_image_keeps_its_generator() {
-        let mut state = recreated(settings(1, 8));
-        state.object.spec.sidecar.image = Some("mirror/sidecar".into());
-        reconcile(&mut state);
-        state.view = level::tests::agents(&[20]).view;
-        assert_eq!(appended(&reconcile(&mut state)), None);
-        assert_eq!(in_status(&state.object, "opa"), Some(1));
+    fn the_status_has_the_generator_of_a_log_that_waits_for_its_level() {
+        let mut state = with_agents(&[21], in_log(6, 21));
+        store(&plan(&engine(), &state), &mut state);
+        assert_eq!(state.object.generator("opa"), Some(6));
     }
 }

@@ -90,8 +90,12 @@ mod tests {
         importing(Some(700), with_first(Scan::Settings { position: 0, settings: Box::new(settings) }))
     }
 
+    fn at_level(engine: &Engine, level: u32) -> Settings {
+        Settings { level: Some(level), ..engine.settings("cluster") }
+    }
+
     fn with_events(level: u32) -> Settings {
-        Settings { events: Some(Default::default()), ..example().settings_at("cluster", Some(level)) }
+        Settings { events: Some(Default::default()), ..at_level(&example(), level) }
     }
 
     fn with_first(scan: Scan) -> Fetched {
@@ -128,7 +132,7 @@ mod tests {
 
     #[test]
     fn the_log_of_an_import_is_continued_only_with_spec_import() {
-        let mut state = recreated(engine().settings_at("cluster", Some(11)));
+        let mut state = recreated(at_level(&engine(), 11));
         assert_eq!(plan(&engine(), &state).problems, []);
         state.object.spec.import = None;
         assert_eq!(plan(&example(), &state).problems, [import::missing()]);
@@ -140,7 +144,7 @@ mod tests {
             let verdict = Verdict::Ours { topic, settings: Some((0, Box::new(first.clone()))) };
             check_topic(verdict.clone(), &recreated(first), adopt, "adopt") == verdict
         };
-        let plain = || engine().settings_at("cluster", Some(10));
+        let plain = || at_level(&example(), 10);
         let new = TopicStatus::default;
         assert!(is_accepted(plain(), new(), false));
         assert!(!is_accepted(plain(), TopicStatus { trimmed: Some(5), ..new() }, false));
@@ -156,7 +160,7 @@ mod tests {
     fn a_groups_log_must_start_at_the_first_position_and_not_lack_the_mark() {
         let conflict =
             |start, first| group_conflict(&importing(Some(700), fetched(None)), Position(start), &first);
-        assert_eq!(conflict(700, engine().settings_at("cluster", Some(11))), None);
+        assert_eq!(conflict(700, at_level(&engine(), 11)), None);
         assert_eq!(conflict(700, with_events(10)), None);
         assert_eq!(conflict(0, with_events(10)), Some(import::conflict()));
         assert_eq!(conflict(1 << 40, with_events(11)), Some(import::conflict()));

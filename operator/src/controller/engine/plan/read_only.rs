@@ -164,10 +164,9 @@ mod tests {
     use k8s_openapi::jiff::Timestamp;
     use serde_json::json;
 
-    use super::super::tests::{action_names, fetched, importing, provisioned};
-    use super::super::{Action, Plan, level, plan};
+    use super::super::tests::{action_names, appended, importing, with_last_settings};
+    use super::super::{Plan, plan, settings};
     use super::*;
-    use crate::controller::cache::engines::SettingsScan;
     use crate::controller::conditions;
     use crate::model::spec::{Engine, example};
     use crate::remediation::detector::suspect::{self, example_view};
@@ -179,34 +178,24 @@ mod tests {
     }
 
     fn read_only() -> Settings {
-        engine().settings_at("cluster", Some(10))
+        engine().settings("cluster")
+    }
+
+    fn old_log() -> Settings {
+        Settings { level: None, ..example().settings("cluster") }
     }
 
     /// A log whose last settings are `effective`, and agents with these names that have stopped writing or not.
     fn observed(effective: Settings, agents: &[(&str, bool)]) -> Fetched {
-        let mut state = fetched(Some(Ok(provisioned())));
+        let mut state = with_last_settings(effective);
         state.object.spec.read_only = true;
-        let last = Some((5, Box::new(effective)));
-        state.read = Some(SettingsScan { last, next: 6, end: true, unreadable: None });
         state.pods = agents.iter().map(|(name, _)| Arc::new(pods::example(name, true))).collect();
         state.view = example_view(agents.iter().map(|(name, has_stopped)| {
             let report = || Trouble { reason: reason::WRITES_STOPPED.into(), message: String::new() };
             let troubles = has_stopped.then(report).into_iter().collect();
-            Heartbeat {
-                level: 10,
-                troubles,
-                position: Some(Position(5)),
-                ..suspect::example(&format!("uid-{name}"))
-            }
+            Heartbeat { troubles, position: Some(Position(5)), ..suspect::example(&format!("uid-{name}")) }
         }));
         state
-    }
-
-    fn appended(plan: &Plan) -> Option<Settings> {
-        plan.actions.iter().find_map(|action| match action {
-            Action::AppendSettings(settings) => Some(Settings::clone(settings)),
-            _ => None,
-        })
     }
 
     fn condition(mut plan: Plan, state: &Fetched) -> Alert {
@@ -217,7 +206,7 @@ mod tests {
 
     #[test]
     fn the_settings_become_read_only_once_every_running_pod_has_stopped_writing() {
-        let waiting = observed(example().settings("cluster"), &[("a", true), ("b", false)]);
+        let waiting = observed(old_log(), &[("a", true), ("b", false)]);
         assert_eq!(appended(&plan(&engine(), &waiting)), Some(writable(read_only())), "only the level rises");
 
         let stopped = || observed(writable(read_only()), &[("a", true), ("b", true)]);
@@ -302,7 +291,7 @@ mod tests {
 
     #[test]
     fn an_engine_without_pods_becomes_read_only_unless_it_has_counters() {
-        let mut state = observed(example().settings("cluster"), &[]);
+        let mut state = observed(old_log(), &[]);
         assert_eq!(appended(&plan(&engine(), &state)), Some(read_only()));
         state.object.spec.conflict_free =
             Some(serde_json::from_value(json!({"redis": {"url": "redis://redis"}})).unwrap());
@@ -319,7 +308,7 @@ mod tests {
 
         let mut changed = engine();
         changed.classes[0].settings.max_attempts = 3;
-        assert_eq!(appended(&plan(&changed, &state)), Some(changed.settings_at("cluster", Some(10))));
+        assert_eq!(appended(&plan(&changed, &state)), Some(changed.settings("cluster")));
 
         // The operator restarts.
         let scan = state.read.take();
@@ -345,10 +334,19 @@ mod tests {
     }
 
     #[test]
+    fn an_old_log_stays_read_only_while_it_waits_for_its_level() {
+        let mut state = observed(Settings { level: Some(10), ..read_only() }, &[("a", true)]);
+        state.view.agents.get_mut("uid-a").unwrap().heartbeat.as_mut().unwrap().level = 21;
+        let planned = plan(&engine(), &state);
+        assert_eq!(appended(&planned), None);
+        assert!(planned.alerts.contains(&in_effect()), "{planned:?}");
+    }
+
+    #[test]
     fn the_first_settings_are_never_read_only() {
         let mut state = observed(read_only(), &[("a", true)]);
         state.object.spec.import = Some(Default::default());
-        assert_eq!(*level::first_settings(&engine(), &state), writable(read_only()));
+        assert_eq!(settings::first_settings(&engine(), &state), writable(read_only()));
     }
 
     #[test]

@@ -100,7 +100,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::super::tests::fetched;
-    use super::super::{Action, level, plan, rollout};
+    use super::super::{Action, plan, rollout};
     use super::*;
     use crate::kubernetes::workloads::fixtures::{stateful_pod, stateful_set};
     use crate::model::spec::example;
@@ -138,13 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_raises_the_level_and_reaches_the_agents_once_the_log_has_it() {
-        let mut state = requested(REQUEST, at_level(11));
-        let mut heartbeat = example_with_rollout("uid-opa-0", Value::Null);
-        heartbeat.level = 20;
-        state.view = example_view([heartbeat]);
-        assert_eq!(level::next(&example(), &state, Some(11)).0, Some(20));
-        assert_eq!(configured(state), None);
+    fn a_request_reaches_the_agents_once_the_log_has_its_level() {
         assert_eq!(configured(requested(REQUEST, at_level(19))), None);
         assert_eq!(configured(requested(REQUEST, at_level(20))).as_deref(), Some(REQUEST));
     }

@@ -53,7 +53,7 @@ pub(crate) fn recheck(fetched: &Fetched, plan: Option<&RolloutPlan>) -> Option<D
 pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) -> RolloutPlan {
     let mut plan = RolloutPlan::default();
     let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
-    let has_origin_level = level::recorded(&fetched.object) >= Some(ORIGIN_LEVEL);
+    let has_origin_level = level::recorded(&fetched.object) >= ORIGIN_LEVEL;
     for agent in &fetched.object.spec.agents {
         let Some((class, mut rollout)) = options::rollout(agent) else { continue };
         let class_pods = pods_of(engine, fetched, |other| other.name == class);
@@ -79,7 +79,7 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         Ok(Some(pending)) if let Some(refusal) = resync::release_refusal(fetched, workloads, &pending) => {
             plan.alerts.push(refusal);
         }
-        Ok(Some(_)) if level::recorded(&fetched.object) < Some(RESYNC_LEVEL) => plan.awaits_level = true,
+        Ok(Some(_)) if level::recorded(&fetched.object) < RESYNC_LEVEL => plan.awaits_level = true,
         Ok(Some(pending)) => {
             plan.alerts.extend(resync::failure(engine, fetched, &pending));
             let agent = fetched.object.spec.agents.iter().find(|agent| agent.class == pending.class);

@@ -12,8 +12,8 @@ use kube::{Resource, ResourceExt};
 
 use super::action::{Action, Plan};
 use super::rollout::RolloutPlan;
-use super::skip;
 use super::snapshots::Locations;
+use super::{level, skip};
 use crate::controller::engine::log_backend::{LogBackend, LogPlan};
 use crate::controller::engine::observed::{Fetched, agents};
 use crate::model::conditions::{Alert, Problem};
@@ -37,6 +37,7 @@ pub(super) fn plan(
     let origin = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
     let mut document =
         sidecar_config::render(&fetched.object, engine, origin.unwrap_or(&fetched.cluster), config);
+    document.level = level::of_configuration(fetched);
     let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let log = epoch.as_ref().map(|epoch| skip::Log { own: epoch, ancestors: &ancestors });
     document.skips = skip::plan(engine, fetched, &stored_skips, log, plan);
@@ -239,7 +240,6 @@ mod tests {
             let token = &api.data.as_ref().unwrap()["token"];
             let files = config.data.as_ref().unwrap();
             assert_eq!((api.name_any().as_str(), token), ("decree-policy.api", &files[TOKEN_FILE]));
-            assert_eq!(Document::read(&files[FILE].0).unwrap().level, 15, "older sidecars must reject it");
             fetched.secret = Some(config.as_ref().clone());
             Some(token.0.clone())
         };

@@ -3,16 +3,17 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use decree_crds::engine::status::{SettingsStatus, TopicStatus};
-use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
+use decree_wire::OLDEST_WRITTEN_LEVEL;
+use decree_wire::settings::Settings;
 
 use super::action::{Action, Plan};
+use super::hooks::await_hooks;
 use super::{generator, level, read_only, version};
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
-use crate::model::generator::in_status;
+use crate::model::sidecar_config::options::await_first_pods;
 use crate::model::spec::Engine;
-use crate::remediation::outdated;
 
 /// The next step for the log's settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,9 +32,17 @@ pub enum Step {
 
 /// Plans the first settings entry of a new log.
 pub(crate) fn plan_first(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
-    plan.actions.push(Action::AppendSettings(level::first_settings(engine, fetched)));
-    plan.generators.clear();
-    plan.generators_pending = !level::has_default_image(fetched) && generator::awaits_sidecars(fetched);
+    plan.actions.push(Action::AppendSettings(Box::new(first_settings(engine, fetched))));
+    plan.generators = Some(Vec::new());
+}
+
+/// The first settings entry of a new log. It is never read-only.
+pub(super) fn first_settings(engine: &Engine, fetched: &Fetched) -> Settings {
+    let mut settings = read_only::writable(engine.settings(&fetched.cluster));
+    settings.level = Some(level::of_new_log(fetched));
+    await_first_pods(&fetched.object.spec, &mut settings);
+    generator::choose(&mut settings, fetched, |_| None);
+    await_hooks(settings, fetched, None)
 }
 
 /// Like [`plan`], for a log topic that may have no settings entry yet. Adds the topic to the plan.
@@ -53,9 +62,6 @@ pub(crate) fn plan_topic(
             None
         }
     };
-    if let Some(effective) = &effective {
-        generator::record(effective, fetched, plan);
-    }
     plan.topic = Some(topic);
     effective
 }
@@ -73,44 +79,48 @@ pub(crate) fn plan(
 ) -> Option<Settings> {
     let scan = fetched.read.as_ref();
     // In a trimmed log, the first entry can be the only one that has the version and the level.
-    let known = version::known(recorded.as_ref(), scan).max(first.version);
-    // If the log already has a version, every agent that follows it supports versions.
-    let supported = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
-    let (version, version_alert) = version::next(engine, fetched, supported, known);
-    let known_level = level::known(recorded.as_ref(), scan).max(first.level);
-    let (level, level_alert) = level::next(engine, fetched, known_level);
-    let totals = if level >= Some(TOTALS_LEVEL) { engine.totals.clone() } else { None };
-    let mut wanted = Settings { version, totals, ..engine.settings_at(&first.cluster, level) };
-    let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
-    let effective = scanned.or(recorded.is_none().then_some(first));
-    let is_pending = fetched.object.status.as_ref().is_some_and(|status| status.generators_pending);
+    let known_version = version::known(recorded.as_ref(), scan).max(first.version);
+    let known_level = level::known(recorded.as_ref(), scan).unwrap_or(0).max(first.level());
+    let (version, version_alert) = version::next(engine, fetched, known_version);
+    let gate = level::next(engine, fetched, known_level);
+    // While the gate is closed, these settings differ from the log's at least in their level.
+    let level = Some(gate.level.unwrap_or(OLDEST_WRITTEN_LEVEL));
+    let mut wanted = Settings { version, level, ..engine.settings(&first.cluster) };
+    let last = last_entry((first_position, first), recorded.as_ref(), scan);
+    let effective = last.map(|(_, settings)| settings);
     // Until the scan ends, this is a guess. A wrong one matches no recorded hash, and nothing is appended before then.
-    generator::inherit(&mut wanted, &fetched.object, |class| match effective {
-        _ if is_pending => None,
+    generator::choose(&mut wanted, fetched, |class| match effective {
         Some(settings) => settings.generator(class),
-        None => in_status(&fetched.object, class),
+        None => fetched.object.generator(class),
     });
-    let wanted = level::await_hooks(wanted, fetched, effective);
+    let wanted = await_hooks(wanted, fetched, effective);
     let is_in_effect = is_read_only(&wanted, first, recorded.as_ref(), fetched);
     let recorded_at = recorded.as_ref().and_then(|recorded| u64::try_from(recorded.position).ok());
-    let effective_at =
-        scan.and_then(|scan| Some(scan.last.as_ref()?.0)).max(recorded_at).unwrap_or(first_position);
+    let effective_at = last.map(|(position, _)| position).max(recorded_at).unwrap_or(first_position);
     let wanted = read_only::await_agents(wanted, fetched, is_in_effect, effective_at, &mut plan.alerts);
     let step = step(&wanted, (first_position, first), recorded.as_ref(), scan);
     // The log's version and level are unknown until the scan finishes.
     if !matches!(step, Step::Read(_)) {
-        plan.alerts.extend(version_alert.into_iter().chain(level_alert));
-        plan.alerts.extend(level::held(engine, fetched, level));
-        generator::report(&wanted, &fetched.object, &mut plan.alerts);
+        plan.alerts.extend(version_alert.into_iter().chain(gate.alerts));
+        plan.alerts.extend(generator::report(engine, fetched, &wanted));
     }
     match step {
-        Step::Settled => return Some(wanted),
+        Step::Settled => {
+            plan.generators = Some(generator::status(&wanted));
+            return Some(wanted);
+        }
         Step::Remember(status) => {
             *recorded = Some(status);
+            plan.generators = Some(generator::status(&wanted));
             return Some(wanted);
         }
         Step::Read(from) => plan.actions.push(Action::ReadSettings { id: id.to_owned(), from }),
-        Step::Append if level::would_lose_start(engine, level) => {}
+        Step::Append if gate.level.is_none() => {
+            if let Some((position, effective)) = last {
+                *recorded = Some(status(position, effective));
+                plan.generators = Some(generator::status(effective));
+            }
+        }
         Step::Append => {
             plan.actions.push(Action::AppendSettings(Box::new(wanted)));
             *recorded = recorded.take().map(SettingsStatus::invalidated);
@@ -118,6 +128,18 @@ pub(crate) fn plan(
         Step::Refused(problem) => plan.problems.push(problem),
     }
     None
+}
+
+/// The last settings entry that has been read, and its position. The `first` one counts only if the status records none.
+fn last_entry<'a>(
+    first: (u64, &'a Settings),
+    recorded: Option<&SettingsStatus>,
+    scan: Option<&'a SettingsScan>,
+) -> Option<(u64, &'a Settings)> {
+    match scan.and_then(|scan| scan.last.as_ref()) {
+        Some((position, settings)) => Some((*position, settings)),
+        None => recorded.is_none().then_some(first),
+    }
 }
 
 /// Whether the effective settings are read-only. Returns `None` while [`step`] still has to scan for them.
@@ -153,8 +175,7 @@ pub fn step(
     recorded: Option<&SettingsStatus>,
     scan: Option<&SettingsScan>,
 ) -> Step {
-    let hash = hash(wanted);
-    if recorded.is_some_and(|recorded| recorded.hash == hash) {
+    if recorded.is_some_and(|recorded| recorded.hash == hash(wanted)) {
         return Step::Settled;
     }
     // Include the recorded entry in the scan, so that a build that serializes or hashes it differently still
@@ -170,22 +191,21 @@ pub fn step(
     if !scan.end {
         return Step::Read(scan.next);
     }
-    let initial = recorded.is_none().then_some(first);
-    let last = scan.last.as_ref().map(|(position, settings)| (*position, settings.as_ref())).or(initial);
-    match last {
+    match last_entry(first, recorded, Some(scan)) {
         Some((position, last)) if last.engine != wanted.engine || last.cluster != wanted.cluster => {
             Step::Refused(foreign(position, last))
         }
-        Some((position, last)) if last == wanted => {
-            let version = wanted.version.map(i64::from);
-            Step::Remember(SettingsStatus {
-                position: i64::try_from(position).unwrap_or(i64::MAX),
-                hash,
-                version,
-                level: wanted.level.map(i64::from),
-            })
-        }
+        Some((position, last)) if last == wanted => Step::Remember(status(position, last)),
         Some(_) | None => Step::Append,
+    }
+}
+
+fn status(position: u64, settings: &Settings) -> SettingsStatus {
+    SettingsStatus {
+        position: i64::try_from(position).unwrap_or(i64::MAX),
+        hash: hash(settings),
+        version: settings.version.map(i64::from),
+        level: settings.level.map(i64::from),
     }
 }
 
@@ -209,6 +229,11 @@ fn hash(settings: &Settings) -> String {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::document::FILE;
+    use serde_json::Value;
+
+    use super::super::level::tests::{pinning, with_agents};
+    use super::super::tests::{action_names, appended, store, with_last_settings};
     use super::*;
     use crate::model::spec::example;
 
@@ -293,5 +318,48 @@ mod tests {
         assert!(matches!(step(&first, (0, &first), None, Some(&scanned)), Step::Refused(_)));
         let newer = SettingsScan { last: None, next: 6, end: true, unreadable: Some("a field".into()) };
         assert!(matches!(step(&first, (0, &first), None, Some(&newer)), Step::Refused(_)));
+    }
+
+    /// Settings at `level` that differ from the example's spec.
+    fn outdated(level: u32) -> Fetched {
+        with_last_settings(Settings { level: Some(level), ..settings(3) })
+    }
+
+    #[test]
+    fn an_old_log_is_recorded_but_left_alone_until_one_entry_raises_it_and_applies_the_spec() {
+        let reconcile = |state: &Fetched| super::super::plan(&example(), state);
+        let mut state = with_agents(&[22, 21], outdated(15));
+        let waiting = reconcile(&state);
+        assert_eq!((appended(&waiting), &waiting.problems), (None, &vec![]));
+        assert_eq!(waiting.alerts[0].reason, level::PENDING);
+        store(&waiting, &mut state);
+        assert_eq!(level::recorded(&state.object), 15);
+        assert_eq!(reconcile(&state).topic, waiting.topic);
+
+        let scan = state.read.take();
+        assert_eq!(action_names(&reconcile(&state)).last(), Some(&"read"), "after a restart");
+        state.read = scan;
+        let raising = reconcile(&with_agents(&[22, 22], state));
+        assert_eq!((appended(&raising), raising.alerts), (Some(settings(8)), vec![]));
+    }
+
+    #[test]
+    fn settings_change_at_a_pinned_level_and_rise_with_the_configuration_once_the_pin_is_removed() {
+        let reconcile = |state: &Fetched| super::super::plan(&example(), state);
+        let upgraded = |state| with_agents(&[23], Fetched { newest_level: 23, ..state });
+        let at = |level| Settings { level: Some(level), ..settings(8) };
+        assert_eq!(appended(&reconcile(&pinning("22", upgraded(outdated(22))))), Some(at(22)));
+        assert_eq!(appended(&reconcile(&pinning("22", upgraded(with_last_settings(at(22)))))), None);
+        assert_eq!(appended(&reconcile(&upgraded(with_last_settings(at(22))))), Some(at(23)));
+
+        let mut state = upgraded(with_last_settings(at(23)));
+        for expected in [22, 23] {
+            let planned = reconcile(&state);
+            let Action::ApplySecret(secret) = &planned.actions[0] else { panic!("{planned:?}") };
+            let configuration: Value =
+                serde_json::from_slice(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
+            assert_eq!((&configuration["level"], appended(&planned)), (&expected.into(), None));
+            store(&planned, &mut state);
+        }
     }
 }

@@ -199,7 +199,6 @@ mod tests {
     fn agent(uid: &str, trim_before: Option<u64>) -> Heartbeat {
         let trim_before = trim_before.map(Position);
         Heartbeat {
-            level: 4,
             incarnation: Some(Incarnation("id-1".into())),
             position: Some(Position(100)),
             snapshot: Some(SnapshotReport { position: Position(90), bytes: 1, time: 0, trim_before }),
@@ -271,10 +270,7 @@ mod tests {
         let kafka = MemoryTopics::default();
         let now = std::time::Instant::now();
         let id = kafka.create("log", &NewTopic { replication: 3, config: [].into() }).await.unwrap().id;
-        kafka
-            .append_settings("log", &Settings { level: Some(4), ..engine.settings("cluster") })
-            .await
-            .unwrap();
+        kafka.append_settings("log", &engine.settings("cluster")).await.unwrap();
         for _ in 0..100 {
             kafka.append_command("log");
         }
@@ -349,15 +345,15 @@ mod tests {
     ) -> Plan {
         let mut topics = provisioned();
         let (topic, first) = topics.log.as_mut().unwrap();
-        let settings = Box::new(trimming().settings_at("cluster", Some(10)));
+        let settings = Box::new(trimming().settings("cluster"));
         topic.id = "id-1".into();
         *first = Scan::Settings { position: 5000, settings };
         topics.start = start;
         let mut fetched = importing(first_position, fetched(Some(Ok(topics))));
-        let settings = Some(SettingsStatus { position: 5000, level: Some(10), ..SettingsStatus::default() });
+        let settings = Some(SettingsStatus { position: 5000, ..SettingsStatus::default() });
         let topic = TopicStatus { id: "id-1".into(), trimmed, settings, ..TopicStatus::default() };
         fetched.object.status.get_or_insert_default().topic = Some(topic);
-        let last = Some((5000, Box::new(trimming().settings_at("cluster", Some(10)))));
+        let last = Some((5000, Box::new(trimming().settings("cluster"))));
         fetched.read.as_mut().unwrap().last = last;
         fetched.view = example_view(heartbeats);
         plan(&trimming(), &fetched)
@@ -418,7 +414,7 @@ mod tests {
     }
 
     fn latest_settings() -> Box<Settings> {
-        Box::new(Settings { level: Some(4), version: Some(2), ..example().settings("cluster") })
+        Box::new(Settings { level: Some(22), version: Some(2), ..example().settings("cluster") })
     }
 
     #[test]
@@ -427,20 +423,32 @@ mod tests {
         assert_eq!(action_names(&plan), ["secret", "service"]);
         let topic = plan.topic.unwrap();
         let settings = topic.settings.unwrap();
-        assert_eq!((topic.trimmed, settings.level, settings.version), (Some(70), Some(4), Some(2)));
+        assert_eq!((topic.trimmed, settings.level, settings.version), (Some(70), Some(22), Some(2)));
     }
 
     #[test]
     fn settings_that_were_deleted_are_appended_with_their_recorded_level_and_version() {
         let mut fetched = trimmed(Scan::None { next: 100 });
         let settings =
-            Some(SettingsStatus { position: 1, hash: String::new(), version: Some(2), level: Some(4) });
+            Some(SettingsStatus { position: 1, hash: String::new(), version: Some(2), level: Some(22) });
         let topic = TopicStatus { id: "one".into(), trimmed: Some(70), settings, ..TopicStatus::default() };
         fetched.object.status.get_or_insert_default().topic = Some(topic);
+        fetched.newest_level = 23;
         assert_eq!(
             plan(&trimming(), &fetched).actions.last(),
             Some(&Action::AppendSettings(latest_settings()))
         );
+    }
+
+    #[test]
+    fn a_log_that_waits_for_its_level_is_not_trimmed() {
+        let old = Box::new(Settings { level: Some(21), ..*latest_settings() });
+        let mut fetched = trimmed(Scan::Settings { position: 75, settings: old });
+        let incarnation = Some(Incarnation("one".into()));
+        fetched.view = example_view([Heartbeat { level: 21, incarnation, ..agent("a", Some(80)) }]);
+        let plan = plan(&trimming(), &fetched);
+        assert_eq!(action_names(&plan), ["secret", "service"]);
+        assert_eq!(plan.topic.unwrap().trimmed, Some(70));
     }
 
     #[test]

@@ -1,8 +1,6 @@
 //! Decides the command version in the log's settings, and reports what blocks an increase. No I/O.
 
 use decree_crds::engine::status::SettingsStatus;
-use decree_wire::heartbeat::Heartbeat;
-use decree_wire::settings::VERSION_LEVEL;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::controller::cache::engines::SettingsScan;
@@ -25,27 +23,25 @@ pub fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsScan>) -> 
 }
 
 /// Returns the version that the log should have, and a warning if it differs from the spec. `known` is the
-/// log's current version, and `level` is the protocol level that every sidecar supports.
+/// log's current version.
 ///
 /// A new log has no version, because it has no agents yet. Entries before the first version barrier may be of
 /// any version. The version never decreases. It increases once every class can run without the agents that do
 /// not support it, because those stop at the barrier.
 #[must_use]
-pub fn next(
-    engine: &Engine,
-    fetched: &Fetched,
-    level: u32,
-    known: Option<u32>,
-) -> (Option<u32>, Option<Alert>) {
+pub fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (Option<u32>, Option<Alert>) {
     let minimum = engine.version.unwrap_or(MIN_VERSION);
     if let Some(known) = known.filter(|known| *known >= minimum) {
         return (Some(known), (known > minimum).then(|| behind(engine.version, known)));
     }
     let Some(wanted) = engine.version else { return (known, None) };
-    match blocker(engine, fetched, level, wanted) {
+    // The agents may not exist yet, which needs no warning.
+    if fetched.view.agents.values().all(|agent| agent.heartbeat.is_none()) {
+        return (known, None);
+    }
+    match blocker(engine, fetched, wanted) {
         None => (Some(wanted), None),
-        // Do not warn before the first heartbeat: the agents may not exist yet.
-        Some(awaited) => (known, heartbeats(fetched).next().map(|_| pending(wanted, &awaited))),
+        Some(awaited) => (known, Some(pending(wanted, &awaited))),
     }
 }
 
@@ -69,14 +65,7 @@ fn pending(wanted: u32, awaited: &str) -> Alert {
 }
 
 /// Describes what blocks the version increase, or returns `None` if nothing does.
-fn blocker(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Option<String> {
-    if level < VERSION_LEVEL {
-        return Some(
-            "heartbeats showing that all sidecars support versions. Restart the pods listed in \
-             SidecarsOutdated, and check any pods that have never sent a heartbeat"
-                .into(),
-        );
-    }
+fn blocker(engine: &Engine, fetched: &Fetched, wanted: u32) -> Option<String> {
     if wanted <= MIN_VERSION {
         return None;
     }
@@ -105,10 +94,6 @@ fn shortfall(engine: &Engine, class: &Class, fetched: &Fetched, wanted: u32) -> 
     (supporting < needed).then(|| format!("class {} has {supporting} of {needed} needed", class.name))
 }
 
-fn heartbeats(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
-    fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref())
-}
-
 fn supports_version(pod: &Pod, view: &View, version: u32) -> bool {
     let agent = pod.metadata.uid.as_ref().and_then(|uid| view.agents.get(uid));
     let live = agent.filter(|agent| agent.liveness == Liveness::Live);
@@ -120,7 +105,7 @@ fn supports_version(pod: &Pod, view: &View, version: u32) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use decree_wire::PROTOCOL_LEVEL;
+    use decree_wire::heartbeat::Heartbeat;
     use decree_wire::settings::Settings;
 
     use super::super::tests::fetched;
@@ -155,7 +140,7 @@ mod tests {
         known: Option<u32>,
         versions: &[u32],
     ) -> (Option<u32>, Option<&'static str>) {
-        let (version, alert) = next(&engine(wanted), &agents(versions), PROTOCOL_LEVEL, known);
+        let (version, alert) = next(&engine(wanted), &agents(versions), known);
         (version, alert.map(|alert| alert.reason))
     }
 
@@ -176,7 +161,7 @@ mod tests {
         let mut unreported = agents(&[2]);
         unreported.view.agents.clear();
         assert_eq!(
-            next(&engine(Some(2)), &unreported, PROTOCOL_LEVEL, None),
+            next(&engine(Some(2)), &unreported, None),
             (None, None),
             "no warning before the first heartbeat"
         );
@@ -196,12 +181,9 @@ mod tests {
     }
 
     #[test]
-    fn the_log_has_no_version_until_every_sidecar_supports_versions() {
+    fn the_first_version_needs_only_a_heartbeat() {
         assert_eq!(after(Some(1), None, &[1]), (Some(1), None), "every application understands it");
-        let old = |wanted| next(&engine(Some(wanted)), &agents(&[2]), 1, None);
-        assert_eq!(old(2).0, None);
-        assert!(old(2).1.unwrap().message.contains("SidecarsOutdated"));
-        assert_eq!(old(1).1.unwrap().reason, "VersionPending", "until then any version is delivered");
+        assert_eq!(after(Some(1), None, &[]), (None, None));
     }
 
     #[test]
@@ -222,7 +204,7 @@ mod tests {
                 agent.heartbeat.as_mut().unwrap().rollout =
                     serde_json::from_str(r#"{"role": "Retired"}"#).unwrap();
             }
-            assert_eq!(next(&engine(Some(2)), &all, PROTOCOL_LEVEL, Some(1)).0, Some(expected));
+            assert_eq!(next(&engine(Some(2)), &all, Some(1)).0, Some(expected));
         }
     }
 }

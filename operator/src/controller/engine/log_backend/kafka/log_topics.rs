@@ -98,7 +98,8 @@ fn plan_entries(
 ) {
     // If the topic was trimmed past its settings entries, the recorded one takes their place.
     let cluster = topic.cluster.as_ref().unwrap_or(&fetched.cluster);
-    let first = first.or_else(|| (start > 0).then(|| (start, Box::new(engine.settings(cluster)))));
+    let placeholder = || (start, Box::new(Settings { level: None, ..engine.settings(cluster) }));
+    let first = first.or_else(|| (start > 0).then(placeholder));
     let has_settings = first.is_some();
     let effective = settings::plan_topic(engine, fetched, topic, first, plan);
     if has_settings {
