@@ -27,8 +27,6 @@ pub const ROTATE_CA: &str = "decree.dev/rotate-ca";
 pub const CERTIFIED: &str = "decree.dev/certified";
 /// Engine annotation. `true` pauses reconciliation.
 pub const PAUSED: &str = "decree.dev/paused";
-/// Engine annotation. `true` makes a client's reads wait for its last write, which a cookie or a header names.
-pub const READ_YOUR_WRITES: &str = "decree.dev/read-your-writes";
 /// Engine annotation with the ID of a lost log topic. Abandons that log and accepts its replacement.
 pub const ACCEPT_NEW_LOG: &str = "decree.dev/accept-new-log";
 /// Engine annotation with the lowest protocol level that the log should have. An engine with keys needs it to cross

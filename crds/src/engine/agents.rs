@@ -86,12 +86,6 @@ impl Agent {
             || self.apply.as_ref().is_some_and(|apply| apply.isolate)
     }
 
-    /// Whether `app.stateCheck` compares the files of `snapshot.volume`.
-    #[must_use]
-    pub fn compares_files(&self) -> bool {
-        self.app.state_check.as_ref().is_some_and(|check| check.path == decree_wire::file_state::VOLUME)
-    }
-
     /// `snapshot.volume`.
     #[must_use]
     pub fn volume(&self) -> Option<&VolumeSource> {
@@ -286,10 +280,10 @@ pub enum OnDivergence {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StateCheck {
     /// Path to request, for example `/v1/data`. The response must have status 200, and a body that depends only on the
-    /// applied commands. The word `volume` is an older spelling of `volumeCheck`, in which `every: 1s` also means
-    /// `underLoad`. If you set both, they must agree.
+    /// applied commands. To compare files, use `volumeCheck`.
     #[schemars(length(min = 1, max = 1024))]
-    #[x_kube(validation = Rule::new("self.startsWith('/') || self == 'volume'").message("stateCheck.path must begin with /, or be the word volume"))]
+    // A stored engine may have the word `volume`. Refusing it would make some API servers refuse that engine's status.
+    #[x_kube(validation = Rule::new("self.startsWith('/') || self == 'volume'").message("stateCheck.path must begin with /"))]
     pub path: String,
     /// Interval between checks. Commands wait while the state is read, so long checks are spaced further apart.
     /// Range: 1s to 24h. Default: 10s.

@@ -34,7 +34,7 @@ use crate::controller::context::Context;
 use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
 use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Problem;
-use crate::model::validate;
+use crate::model::{removed_spellings, validate};
 
 /// Maximum rounds per reconcile. Provisioning takes several: for example, a new topic must be inspected
 /// before its first settings entry is appended.
@@ -123,12 +123,13 @@ async fn report_failure(name: &EngineName, error: &Error, context: &Context) {
 async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     let fetched =
         fetch::fetch(name, context).await.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
-    let Some(fetched) = fetched else {
+    let Some(mut fetched) = fetched else {
         context.forget(name);
         return Ok(Next::AwaitChange);
     };
     let synced = lifecycle::sync_finalizer(name, &fetched.object, context).await;
     synced.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+    let outdated_spec = removed_spellings::convert(&mut fetched.object);
     let mut remediation = remediate::RemediationResult::default();
     let mut quotas = QuotaReport::default();
     let (mut plan, applied, rollouts) = match validate::validate(&fetched.object) {
@@ -151,6 +152,7 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
         }
     };
     plan::read_only::keep_condition(&fetched, &mut plan.alerts);
+    plan.alerts.extend(outdated_spec);
     plan.alerts.append(&mut remediation.alerts);
     plan.alerts.extend(quotas.alert.take());
     let problems = [plan.problems.as_slice(), &applied.problems].concat();

@@ -120,7 +120,9 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         trim_log: spec.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log),
         max_lag: snapshots::max_lag(spec, &mut errors),
     };
-    super::spellings::check(object, &mut errors);
+    for error in super::removed_spellings::errors(object) {
+        errors.require(false, error);
+    }
     super::aws_iam::check(object, &mut errors);
     snapshots::check(object, &mut errors);
     import::check(spec, &mut errors);

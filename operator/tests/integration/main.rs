@@ -8,5 +8,5 @@ mod injection;
 mod markdown;
 mod reference;
 mod selection;
-mod spellings;
+mod volume_check;
 mod webhook;

@@ -2,6 +2,7 @@
 
 mod own_image;
 mod own_service;
+mod removed_spellings;
 
 use std::time::Duration;
 

@@ -16,7 +16,6 @@ use decree_operator::model::sidecar_config::options;
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::snapshot_locations::StoredLocations;
 use decree_operator::model::spec::Engine;
-use decree_operator::model::spellings::compares_files;
 use decree_operator::model::validate::validate;
 use decree_wire::command::{Command, Request};
 use decree_wire::document::backtest::{Backtest, LiveCalls};
@@ -203,8 +202,8 @@ impl Configuration {
                     .map(|upstream| (upstream.name.clone(), upstream.record))
                     .collect(),
                 shares_first_start: class.shares_first_start(),
-                has_state_check: class.app.state_check.is_some() || compares_files(&object, class),
-                compares_files: compares_files(&object, class),
+                has_state_check: class.app.state_check.is_some() || class.app.volume_check.is_some(),
+                compares_files: class.app.volume_check.is_some(),
                 file_check_ms: document.file_checks.get(&local.name).copied(),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),

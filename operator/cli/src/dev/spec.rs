@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
-use decree_crds::{ConsensusGroupSpec, DecisionEngine, labels};
+use decree_crds::{ConsensusGroupSpec, DecisionEngine};
 use decree_operator::model::credentials::{Data, Secrets};
 use decree_operator::model::secrets;
-use decree_operator::model::spellings::compares_files;
 use decree_operator::model::validate::may_route;
 use decree_wire::hook::DEFAULT_GENERATOR;
 use k8s_openapi::api::core::v1::Secret;
@@ -146,8 +145,7 @@ impl LocalSpec {
                 continue;
             }
             let is_default = by_default && agent.has_volume() && agent.app.state_check.is_none();
-            if is_default || agent.compares_files() || agent.app.volume_check.is_some() {
-                agent.app.state_check = None;
+            if is_default || agent.app.volume_check.is_some() {
                 let check = agent.app.volume_check.get_or_insert_default();
                 check.every = Some(overrides::STATE_CHECK_INTERVAL.into());
                 check.under_load = Some(true);
@@ -157,15 +155,6 @@ impl LocalSpec {
 
     /// Gives clients their own writes, unless the manifest decides that.
     pub(super) fn default_to_read_your_writes(&mut self) {
-        if self
-            .engine
-            .metadata
-            .annotations
-            .as_ref()
-            .is_some_and(|all| all.contains_key(labels::READ_YOUR_WRITES))
-        {
-            return;
-        }
         for replicate in self.engine.spec.agents.iter_mut().flat_map(|agent| &mut agent.replicate) {
             replicate.read_your_writes.get_or_insert(true);
         }
@@ -221,7 +210,7 @@ fn local_classes(engine: &DecisionEngine, options: &Options) -> Result<Vec<Local
             agents: options.agents(&name),
             listen: options.listen(&name, index),
             keeps_volume_check: !options.filename.is_empty()
-                && compares_files(engine, agent)
+                && agent.app.volume_check.is_some()
                 && !overrides_check,
             name,
             program,
@@ -398,7 +387,7 @@ mod tests {
     fn a_manifests_volume_check_applies_unless_a_flag_overrides_it() {
         assert_eq!(volume_check("volumeCheck: {}", &[]), (10_000, false));
         assert_eq!(volume_check("volumeCheck: {every: 1m, underLoad: true}", &[]), (60_000, true));
-        assert_eq!(volume_check("stateCheck: {path: volume}", &["--state-check-ignore=/a"]), (10_000, false));
+        assert_eq!(volume_check("volumeCheck: {}", &["--state-check-ignore=/a"]), (10_000, false));
         for flag in ["--check-replay", "--state-check=volume"] {
             assert_eq!(volume_check("volumeCheck: {every: 1h}", &[flag]), (1000, true), "{flag}");
         }

@@ -25,8 +25,8 @@ fn log_in(session: &Session) -> Response<Body> {
 #[test]
 fn a_failed_csrf_check_advises_storing_the_cookie() {
     let directory = tempfile::tempdir().unwrap();
-    let annotated = "{name: credit, annotations: {decree.dev/read-your-writes: 'false'}}";
-    let manifest = write_manifest(directory.path(), &ENGINE.replacen("{name: credit}", annotated, 1));
+    let without_token = ENGINE.replacen("      rules:", "      readYourWrites: false\n      rules:", 1);
+    let manifest = write_manifest(directory.path(), &without_token);
     let session = start(directory.path(), &[&manifest, "--agents=1", "python3", LOGINS]);
     let response = log_in(&session);
     assert_eq!(response.status(), 400);

@@ -159,6 +159,9 @@ rows! {
     SnapshotsMoving [Relayed, Warning]
         "New agents still depend on the snapshots in a previous bucket."
         "Keep that bucket and its credentials until the move ends.";
+    SpecOutdated [SharedCondition, Warning]
+        "The engine uses a spelling that has been removed. It keeps its behavior for now."
+        "Set the field that the message names instead.";
     StreamStopped [Relayed, Warning, Final]
         "A streamed response did not end in time, and blocked later writes until then."
         "Exempt the request if it only listens, or raise the limits on streams.";

@@ -19,14 +19,16 @@ use decree_wire::subscription::Webhook;
 
 use crate::model::duration::milliseconds;
 use crate::model::feature_files::{self, Server};
-use crate::model::{local_api, rules, spellings, subscriptions};
+use crate::model::{local_api, rules, subscriptions};
+
+const DEFAULT_VOLUME_CHECK_INTERVAL_MS: u64 = 10_000;
 
 /// A configuration with only those parts.
 pub fn render(object: &DecisionEngine) -> Document {
     let mut document = Document::default();
     let limits = object.spec.agents.iter().map(|agent| (agent.class.clone(), stream_limits(&agent.app)));
     document.streams = limits.filter(|(_, limits)| *limits != StreamLimits::default()).collect();
-    let proxies = object.spec.agents.iter().map(|agent| (agent.class.clone(), proxy(object, agent)));
+    let proxies = object.spec.agents.iter().map(|agent| (agent.class.clone(), proxy(agent)));
     document.proxies = proxies.filter(|(_, proxy)| *proxy != CaptureSettings::default()).collect();
     for Upstream { name, .. } in object.spec.upstreams.iter().filter(|upstream| upstream.headers.is_some()) {
         document.upstream_headers.insert(name.clone(), feature_files::upstream_headers(name));
@@ -36,10 +38,12 @@ pub fn render(object: &DecisionEngine) -> Document {
     document.webhooks =
         object.spec.subscriptions.iter().filter_map(|subscription| webhook(object, subscription)).collect();
     for agent in &object.spec.agents {
-        let Some(check) = spellings::file_check(agent).value() else { continue };
-        document.file_checks.insert(agent.class.clone(), check.every_ms);
-        if check.under_load != implies_under_load(check.every_ms) {
-            document.file_checks_under_load.insert(agent.class.clone(), check.under_load);
+        let Some(check) = &agent.app.volume_check else { continue };
+        let every_ms = check.every.map_or(DEFAULT_VOLUME_CHECK_INTERVAL_MS, milliseconds);
+        let under_load = check.under_load.unwrap_or(false);
+        document.file_checks.insert(agent.class.clone(), every_ms);
+        if under_load != implies_under_load(every_ms) {
+            document.file_checks_under_load.insert(agent.class.clone(), under_load);
         }
     }
     document.allow_direct = object.spec.agents.iter().filter_map(allowed_addresses).collect();
@@ -69,10 +73,10 @@ pub fn render(object: &DecisionEngine) -> Document {
     document
 }
 
-fn proxy(object: &DecisionEngine, agent: &Agent) -> CaptureSettings {
+fn proxy(agent: &Agent) -> CaptureSettings {
     let mut proxy = rules::capture_settings(agent);
     proxy.read_your_writes =
-        agent.replicate.is_some() && spellings::read_your_writes(object, agent).value() == Some(true);
+        agent.replicate.as_ref().is_some_and(|replicate| replicate.read_your_writes == Some(true));
     proxy
 }
 
@@ -180,16 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn the_annotation_turns_on_read_your_writes_in_the_classes_with_a_proxy() {
-        let rules = json!([{"methods": ["POST"], "pathPrefix": "/"}]);
-        let spec = json!({"consensusGroup": {"name": "e"}, "agents": [
-            {"class": "web", "app": {"port": 8000}, "replicate": {"rules": rules}},
-            {"class": "audit", "app": {"port": 8000}, "apply": {"path": "/"}},
-        ]});
-        let mut object = DecisionEngine::new("e", serde_json::from_value(spec).unwrap());
-        assert!(render(&object).proxies.is_empty());
-        for (value, expected) in [("true", json!({"web": {"readYourWrites": true}})), ("false", json!({}))] {
-            object.metadata.annotations = Some([(labels::READ_YOUR_WRITES.into(), value.into())].into());
+    fn read_your_writes_is_off_unless_the_class_turns_it_on() {
+        let on = json!({"web": {"readYourWrites": true}});
+        for (value, expected) in [(Some(true), on), (Some(false), json!({})), (None, json!({}))] {
+            let replicate =
+                json!({"rules": [{"methods": ["POST"], "pathPrefix": "/"}], "readYourWrites": value});
+            let spec = json!({"agents": [{"class": "web", "app": {"port": 8000}, "replicate": replicate}]});
+            let object = DecisionEngine::new("e", serde_json::from_value(spec).unwrap());
             assert_eq!(json!(render(&object).proxies), expected);
         }
     }

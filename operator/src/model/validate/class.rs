@@ -16,7 +16,9 @@ use decree_wire::settings::{
 
 use super::keys;
 use crate::model::conditions::ValidationErrors;
+use crate::model::duration::milliseconds;
 use crate::model::feature_files::Server;
+use crate::model::removed_spellings;
 use crate::model::rules::{self, methods, prefix};
 use crate::model::spec::{Class, Service};
 use crate::model::{batch, quantity, sidecar_config::options};
@@ -62,6 +64,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].replicate.service.port must be a valid port"),
     );
     let state_check = state_check(agent, errors);
+    check_volume_check(agent, errors);
     let proxy = agent.replicate.as_ref().map_or_else(Proxy::default, |replicate| proxy(name, replicate));
     let capture_settings = rules::capture_settings(agent);
     if let Some(authorize) = agent.replicate.as_ref().and_then(|replicate| replicate.authorize.as_ref()) {
@@ -133,21 +136,32 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
     })
 }
 
-/// The check of a route. That of a volume is in `fileChecks`.
 fn state_check(agent: &Agent, errors: &mut ValidationErrors) -> Option<StateCheck> {
-    let name = &agent.class;
+    if removed_spellings::check_of_volume(&agent.app).is_some() {
+        return None; // That has an error of its own.
+    }
+    let class = format!("spec.agents[{}]", agent.class);
     let spec = agent.app.state_check.as_ref()?;
-    let check =
-        StateCheck { path: spec.path.clone(), every_ms: crate::model::duration::milliseconds(spec.every) };
+    let check = StateCheck { path: spec.path.clone(), every_ms: milliseconds(spec.every) };
     errors.require(
-        if agent.compares_files() { check.every_ms >= 1000 } else { check.is_valid() },
-        format!("spec.agents[{name}].app.stateCheck must have a valid path and an interval of at least 1s"),
+        check.is_valid(),
+        format!("{class}.app.stateCheck must have a valid path and an interval of at least 1s"),
     );
     errors.require(
-        !agent.compares_files() || agent.has_volume(),
-        format!("spec.agents[{name}].app.stateCheck.path can be volume only with snapshot.volume"),
+        agent.app.volume_check.is_none(),
+        format!("{class}.app.volumeCheck contradicts app.stateCheck, so remove one of them"),
     );
-    (!agent.compares_files()).then_some(check)
+    Some(check)
+}
+
+fn check_volume_check(agent: &Agent, errors: &mut ValidationErrors) {
+    let Some(check) = &agent.app.volume_check else { return };
+    let class = format!("spec.agents[{}]", agent.class);
+    errors.require(agent.has_volume(), format!("{class}.app.volumeCheck requires snapshot.volume"));
+    errors.require(
+        check.every.is_none_or(|every| milliseconds(every) >= 1000),
+        format!("{class}.app.volumeCheck.every must be at least 1s"),
+    );
 }
 
 /// Checks `enrich` in every class, which may refer to `spec.upstreams`.

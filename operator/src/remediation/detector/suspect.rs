@@ -144,8 +144,6 @@ pub struct Summary {
     outvoted: BTreeSet<String>,
     /// Agents at a command that is overdue and may be skipped.
     refused: BTreeSet<String>,
-    /// Agents that wait for the log's settings to have the rules.
-    needs_rules: BTreeSet<String>,
     /// Agents that no longer keep the log from becoming read-only.
     writes_stopped: BTreeSet<String>,
     /// Classes that have a snapshot.
@@ -499,9 +497,6 @@ impl View {
             }
             if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.refused.is_some()) {
                 summary.refused.insert(uid.clone());
-            }
-            if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.needs_rules) {
-                summary.needs_rules.insert(uid.clone());
             }
             if agent.has_stopped_writes() {
                 summary.writes_stopped.insert(uid.clone());

@@ -1,7 +1,6 @@
 //! The generator of a new engine that sets `sidecar.image`, and what holds it back.
 
 use anyhow::{Result, ensure};
-use decree_crds::labels::MAX_PROTOCOL_LEVEL;
 use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::OLDEST_WRITTEN_LEVEL;
@@ -9,6 +8,8 @@ use decree_wire::hook::DEFAULT_GENERATOR;
 use serde_json::{Value, json};
 
 use super::{ENGINE, TIMEOUT, book, deployment, engine, wait_bookings};
+
+const MAX_PROTOCOL_LEVEL: &str = "decree.dev/max-protocol-level";
 
 #[test]
 #[ignore = "needs a cluster and Python: cargo verify"]

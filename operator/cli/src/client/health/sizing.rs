@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::Agent as Class;
-use decree_operator::model::spellings::compares_files;
 use decree_wire::rollout::Rollout;
 use decree_wire::settings::BLOCKS_LEVEL;
 
@@ -41,7 +40,7 @@ fn check_volume(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Opt
     let volumes = reports(class, agents).filter_map(|(pod, report)| Some((report.volume_bytes?, pod)));
     let (volume, pod) = volumes.min()?;
     // Without the kept copy, the volume check opens a temporary copy of each database.
-    let checked = if compares_files(engine, class) { state_size(class, agents).unwrap_or(0) } else { 0 };
+    let checked = if class.app.volume_check.is_some() { state_size(class, agents).unwrap_or(0) } else { 0 };
     let for_snapshots = needed.saturating_mul(MARGIN.into()).saturating_add(checked);
     let files = if has_blocks(engine, class) { state_size(class, agents).unwrap_or(0) } else { 0 };
     let with_copy = needed.saturating_add(copy_space(files, volume));

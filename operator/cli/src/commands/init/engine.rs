@@ -1,7 +1,6 @@
 //! Builds the engine, its group and its writer's ServiceAccount.
 
 use anyhow::{Result, ensure};
-use decree_crds::labels::READ_YOUR_WRITES;
 use decree_wire::document::snapshots::Provider;
 use serde_json::{Value, json};
 
@@ -69,9 +68,7 @@ pub(super) fn build(
         }
         let writer = writers::authorize(input, options, &mut engine.value, notes)?;
         related.extend(writer.map(|name| object("v1", "ServiceAccount", &name)));
-        if engine.value["metadata"]["annotations"][READ_YOUR_WRITES].is_null() {
-            set_default(&mut engine.value["spec"]["agents"][0]["replicate"]["readYourWrites"], json!(true));
-        }
+        set_default(&mut engine.value["spec"]["agents"][0]["replicate"]["readYourWrites"], json!(true));
     }
     related.retain(|new| input.others.iter().all(|old| (old.kind(), old.name()) != (new.kind(), new.name())));
     drop_nulls(&mut engine.value["spec"]);

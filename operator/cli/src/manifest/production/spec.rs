@@ -3,14 +3,13 @@
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
 use decree_crds::engine::deterministic::Runtime;
-use decree_operator::model::spellings::compares_files;
 use decree_wire::hook::Capability;
 
 use crate::render::finding::Finding;
 
 pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
     let spec = &engine.spec;
-    let classes = spec.agents.iter().flat_map(|agent| class(engine, agent));
+    let classes = spec.agents.iter().flat_map(class);
     let local_api = (!spec.restrict_local_api).then(|| {
         Finding::failure(
             "LocalApiUnrestricted",
@@ -21,7 +20,7 @@ pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
     classes.chain(local_api).chain(durability(engine)).chain(connections(engine)).collect()
 }
 
-fn class(engine: &DecisionEngine, agent: &Agent) -> Vec<Finding> {
+fn class(agent: &Agent) -> Vec<Finding> {
     let name = &agent.class;
     let mut findings = Vec::new();
     if agent.replicate.as_ref().is_some_and(|replicate| replicate.authorize.is_none()) {
@@ -46,7 +45,7 @@ fn class(engine: &DecisionEngine, agent: &Agent) -> Vec<Finding> {
             "Remove localApi, unless the application uses those routes.",
         ));
     }
-    if agent.app.state_check.is_none() && !compares_files(engine, agent) {
+    if agent.app.state_check.is_none() && agent.app.volume_check.is_none() {
         findings.push(Finding::failure(
             "NoStateCheck",
             format!("Class {name} has no state check, so a replica can lose or change its state unnoticed."),

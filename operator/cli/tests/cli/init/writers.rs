@@ -34,9 +34,8 @@ fn an_own_login_needs_no_token_and_passes_the_checks() {
 
 #[test]
 fn an_own_login_keeps_annotations_and_does_not_excuse_deliver_headers() {
-    let manifests =
-        annotated("{decree.dev/accept-findings: NoStateCheck, decree.dev/read-your-writes: 'false'}")
-            .replace("{port: 8000}", "{port: 8000, deliverHeaders: {secret: {name: key}}}");
+    let manifests = annotated("{decree.dev/accept-findings: NoStateCheck, example.com/team: shop}")
+        .replace("{port: 8000}", "{port: 8000, deliverHeaders: {secret: {name: key}}}");
     let directory = directory_with(&manifests);
     assert_script(
         directory.path(),
@@ -47,7 +46,7 @@ fn an_own_login_keeps_annotations_and_does_not_excuse_deliver_headers() {
     assert_script(directory.path(), VALIDATE, 1, "FAIL  DeliverHeadersUnprotected");
     let [_group, engine] = written(&directory, "engine.yaml");
     let expected = json!({
-        "decree.dev/accept-findings": "NoStateCheck,WritersUnauthenticated", "decree.dev/read-your-writes": "false",
+        "decree.dev/accept-findings": "NoStateCheck,WritersUnauthenticated", "example.com/team": "shop",
     });
     assert_eq!(engine["metadata"]["annotations"], expected);
 }

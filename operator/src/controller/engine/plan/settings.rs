@@ -137,7 +137,7 @@ fn last_entry<'a>(
     scan: Option<&'a SettingsScan>,
 ) -> Option<(u64, &'a Settings)> {
     match scan.and_then(|scan| scan.last.as_ref()) {
-        Some((position, settings)) => Some((*position, settings)),
+        Some((position, settings)) => Some((*position, settings.as_ref())),
         None => recorded.is_none().then_some(first),
     }
 }

@@ -541,4 +541,13 @@ mod tests {
         }
         assert_eq!(warnings("Restoring"), []);
     }
+
+    #[test]
+    fn reasons_that_only_another_release_knows_become_no_warning() {
+        let trouble = |reason: &str| Trouble { reason: reason.into(), message: "Details.".into() };
+        let troubles = ["CallsNotNormalized", "InvalidAttributes", "SetsNotReclaimed"].map(trouble).into();
+        let view = suspect::example_view([Heartbeat { troubles, ..suspect::example("a") }]);
+        let summary = agents(&[pod("a", true)], &view, &BTreeMap::new(), true);
+        assert_eq!((summary.agents.ready, summary.alerts), (1, vec![]));
+    }
 }

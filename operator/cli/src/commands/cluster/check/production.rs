@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use anyhow::Result;
 use decree_crds::DecisionEngine;
 use decree_operator::model::reasons::{self, Group, Trait};
-use decree_operator::model::spellings::compares_files;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -102,7 +101,7 @@ async fn check(cluster: &Cluster, engine: &DecisionEngine, pods: &[&Pod]) -> Res
 
 /// Only the running pods know what their volumes hold.
 async fn uncompared_stores(cluster: &Cluster, engine: &DecisionEngine) -> Result<Option<Finding>> {
-    if !engine.spec.agents.iter().any(|agent| compares_files(engine, agent)) {
+    if engine.spec.agents.iter().all(|agent| agent.app.volume_check.is_none()) {
         return Ok(None);
     }
     let agents = agents::list(cluster, engine).await?;

@@ -27,7 +27,7 @@ impl Bounds {
         let newest = fetched.newest_level;
         let mut bounds = Self { min: None, max: None, errors: Vec::new() };
         if let Some(value) = annotations.get(PROTOCOL_LEVEL) {
-            bounds.min = value.trim().parse().ok().filter(|level| *level <= newest);
+            bounds.min = value.trim().parse::<u32>().ok().filter(|level| *level <= newest);
             if bounds.min.is_none() {
                 bounds.errors.push(format!(
                     "The annotation {PROTOCOL_LEVEL} has the value {:?}, and is ignored. Set it to a number up to \
@@ -37,7 +37,7 @@ impl Bounds {
             }
         }
         let Some(value) = annotations.get(MAX_PROTOCOL_LEVEL) else { return bounds };
-        let max = value.trim().parse().ok();
+        let max = value.trim().parse::<u32>().ok();
         bounds.max = Some(max.unwrap_or(0));
         match (bounds.min, max) {
             (_, None) => bounds.errors.push(format!(
