@@ -41,6 +41,8 @@ pub enum LogCapability {
     EventControls,
     /// Settings can name generator 4.
     Generator4,
+    /// A new revision [stores the snapshot](crate::rollout::Rollout::stores_origin) from which all its agents start.
+    StoredOrigins,
     /// Settings can select the [keys](crate::key) that work in every script.
     KeysInAnyScript,
     /// A [resync](crate::resync) counts only once another agent has loaded its snapshot.
@@ -78,6 +80,7 @@ impl LogCapability {
             Self::Subscriptions | Self::ProposingClass => 14,
             Self::EventControls => 16,
             Self::Generator4 => 17,
+            Self::StoredOrigins => 18,
             Self::KeysInAnyScript => 19,
             Self::ConfirmedResyncs | Self::RefusalChecks | Self::Generator5 => 20,
             Self::Pacing | Self::UnhashedIndexes | Self::DefaultQueue | Self::Generator6 => 21,

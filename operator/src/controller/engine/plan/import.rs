@@ -1,8 +1,9 @@
 //! Keeps an import out of an earlier engine's log, and reports an import that no agent reports yet. No I/O.
 
 use decree_wire::heartbeat::reason::IMPORT_PENDING;
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
-use decree_wire::settings::{IMPORT_LEVEL, IMPORT_MARK_LEVEL, Settings};
+use decree_wire::settings::Settings;
 
 use super::log::Verdict;
 use crate::controller::engine::observed::Fetched;
@@ -12,8 +13,9 @@ use crate::remediation::detector::suspect::Liveness;
 
 /// Whether the log with these settings was started for an import. `None` if they predate the mark, but not imports.
 fn is_for_import(settings: &Settings) -> Option<bool> {
-    let is_marked = settings.engine_settings().imports;
-    (!(IMPORT_LEVEL..IMPORT_MARK_LEVEL).contains(&settings.level())).then_some(is_marked)
+    let level = settings.level();
+    let is_ambiguous = LogCapability::Imports.is_in(level) && !LogCapability::ImportMark.is_in(level);
+    (!is_ambiguous).then(|| settings.engine_settings().imports)
 }
 
 /// Refuses a topic whose positions would change under this spec. The agents then do not get its ID, and so do not use it.

@@ -14,7 +14,8 @@ use decree_crds::DecisionEngine;
 use decree_crds::engine::status::SettingsStatus;
 use decree_crds::labels::MAX_PROTOCOL_LEVEL;
 use decree_wire::OLDEST_WRITTEN_LEVEL;
-use decree_wire::settings::{BASE_LEVEL, SCRIPTS_LEVEL};
+use decree_wire::level::LogCapability;
+use decree_wire::settings::BASE_LEVEL;
 
 use self::annotations::Bounds;
 use super::read_only;
@@ -120,7 +121,7 @@ fn supported(fetched: &Fetched) -> Option<u32> {
 /// could then diverge, so only the owner can decide that.
 fn awaits_key_check(engine: &Engine, accepted: u32) -> bool {
     let has_keys = engine.classes.iter().any(|class| class.settings.extensions.concurrency.is_some());
-    has_keys && accepted < SCRIPTS_LEVEL
+    has_keys && !LogCapability::KeysInAnyScript.is_in(accepted)
 }
 
 /// Reports a log below [`OLDEST_WRITTEN_LEVEL`], with everything that keeps it there.

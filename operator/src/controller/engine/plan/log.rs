@@ -3,8 +3,9 @@
 use decree_crds::engine::status::TopicStatus;
 use decree_crds::labels;
 use decree_kafka::NO_TOPIC_ID;
+use decree_wire::level::LogCapability;
 use decree_wire::position::EngineName;
-use decree_wire::settings::{SNAPSHOT_LEVEL, Settings};
+use decree_wire::settings::Settings;
 use kube::ResourceExt;
 
 use crate::backend::log::{Scan, Topic};
@@ -211,7 +212,7 @@ fn check_start(
         Some(topic) if first.is_none() && topic.settings.is_none() => false,
         Some(_) => start <= recorded_start || Some(evidence.start) <= evidence.covered,
         // The record of earlier trims was lost with the status, and no agent runs before the topic is accepted.
-        None => first.is_some_and(|first| first.level() >= SNAPSHOT_LEVEL),
+        None => first.is_some_and(|first| LogCapability::Snapshots.is_in(first.level())),
     };
     match replaced {
         true if evidence.snapshots => Ok(recorded_start.max(start)),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use decree_wire::level::LogCapability;
 use decree_wire::pod::port;
 use decree_wire::rollout::{Rollout, StateSharing};
-use decree_wire::settings::{ORIGIN_LEVEL, RESYNC_LEVEL};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{level, resync};
@@ -53,7 +53,7 @@ pub(crate) fn recheck(fetched: &Fetched, plan: Option<&RolloutPlan>) -> Option<D
 pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) -> RolloutPlan {
     let mut plan = RolloutPlan::default();
     let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
-    let has_origin_level = level::recorded(&fetched.object) >= ORIGIN_LEVEL;
+    let level = level::recorded(&fetched.object);
     for agent in &fetched.object.spec.agents {
         let Some((class, mut rollout)) = options::rollout(agent) else { continue };
         let class_pods = pods_of(engine, fetched, |other| other.name == class);
@@ -68,7 +68,7 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
             rollout.generation = now.max(rollout.generation.saturating_add(1));
             rollout.wanted = Some(new);
         }
-        rollout.stores_origin = has_origin_level;
+        rollout.stores_origin = LogCapability::StoredOrigins.is_in(level);
         rollout.forwarder = forwarder::choose(&rollout, &class_pods, &fetched.view, workloads, now);
         plan.alerts.extend(failure(fetched, &class, &rollout));
         plan.alerts.extend(pre_stop_missing(&class_pods));
@@ -79,7 +79,7 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         Ok(Some(pending)) if let Some(refusal) = resync::release_refusal(fetched, workloads, &pending) => {
             plan.alerts.push(refusal);
         }
-        Ok(Some(_)) if level::recorded(&fetched.object) < RESYNC_LEVEL => plan.awaits_level = true,
+        Ok(Some(_)) if !LogCapability::ConfirmedResyncs.is_in(level) => plan.awaits_level = true,
         Ok(Some(pending)) => {
             plan.alerts.extend(resync::failure(engine, fetched, &pending));
             let agent = fetched.object.spec.agents.iter().find(|agent| agent.class == pending.class);
