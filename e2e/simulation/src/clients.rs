@@ -9,7 +9,7 @@ use decree_wire::position::Position;
 use crate::application::{KILL, REJECT, response};
 use crate::cluster::Cluster;
 use crate::model::KEY_ATTRIBUTE;
-use crate::scenario::{CLASSES, KeyUpgrade, ROLLING};
+use crate::scenario::{CLASSES, Level, ROLLING};
 use crate::world::World;
 use crate::{handovers, log, subscriptions};
 
@@ -61,11 +61,10 @@ impl Clients {
             } else {
                 None
             };
-            // Both levels give the syllable a key, but not the same one. Only level 19 knows its other spellings.
-            let letter = match world.scenario.key_upgrade {
-                KeyUpgrade::Never => "k",
-                KeyUpgrade::Pending => "가",
-                KeyUpgrade::Done => ["가", "\u{1100}\u{1161}", "ㄱㅏ"][self.proposed.len() % 3],
+            // Every level gives the syllable a key, but not the same one. Old levels do not know its other spellings.
+            let letter = match world.scenario.level {
+                Level::Old | Level::Rising => "가",
+                Level::Newest => ["가", "\u{1100}\u{1161}", "ㄱㅏ"][self.proposed.len() % 3],
             };
             Command {
                 extensions: key

@@ -9,7 +9,7 @@ use decree_wire::control::Control;
 use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
-use crate::scenario::{CLASSES, ClassId, KeyUpgrade, ROLLING, Scenario};
+use crate::scenario::{CLASSES, ClassId, Level, ROLLING, Scenario};
 use crate::world::World;
 use crate::{disputes, log, subscriptions};
 
@@ -47,7 +47,7 @@ impl Operator {
         let has_faults = cluster.world.lock().has_faults;
         if has_faults {
             self.administer(cluster);
-            self.upgrade_keys(cluster);
+            self.raise_level(cluster);
         }
         if cluster.once_in(2) {
             self.reconcile(cluster).await;
@@ -71,12 +71,12 @@ impl Operator {
         self.settings = append_settings(world);
     }
 
-    fn upgrade_keys(&mut self, cluster: &mut Cluster) {
-        let is_pending = cluster.world.lock().scenario.key_upgrade == KeyUpgrade::Pending;
+    fn raise_level(&mut self, cluster: &mut Cluster) {
+        let is_pending = cluster.world.lock().scenario.level == Level::Rising;
         if is_pending && cluster.once_in(40) {
             let mut world = cluster.world.lock();
-            world.count("upgrades of the keys");
-            world.scenario.key_upgrade = KeyUpgrade::Done;
+            world.count("raises of the level");
+            world.scenario.level = Level::Newest;
             self.settings = append_settings(&mut world);
         }
     }

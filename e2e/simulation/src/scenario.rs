@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use decree_sidecar::simulation::Configuration;
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::StateCheck;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
@@ -10,10 +11,7 @@ use decree_wire::document::snapshots::{S3, Snapshots, Source};
 use decree_wire::key::Concurrency;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
-use decree_wire::settings::{
-    CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
-    PACING_LEVEL, RECORDING_LEVEL, RESYNC_LEVEL, SCRIPTS_LEVEL, STREAMED_CALLS_LEVEL, Settings,
-};
+use decree_wire::settings::{ClassSettings, Dedup, EventSettings, Settings};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -33,10 +31,12 @@ pub const COMBINED_SEEDS: Range<u64> = 400..500;
 /// The first seeds with origins and resyncs. The pattern repeats after `SHARING_PERIOD` seeds.
 pub const SHARING_SEEDS: Range<u64> = 600..700;
 pub(crate) const SHARING_PERIOD: u64 = 1200;
-/// The first seeds whose hashes arrive late. The pattern repeats from the end of the range.
-pub const LATE_SEEDS: Range<u64> = SHARING_PERIOD..2 * SHARING_PERIOD;
-/// The first seeds whose calls are streamed. Half of them have keys. They repeat with [`LATE_SEEDS`].
+/// The first seeds whose calls are streamed. Half of them have keys. The pattern repeats after `STREAM_PERIOD` seeds.
 pub const STREAM_SEEDS: Range<u64> = 1350..1450;
+pub(crate) const STREAM_PERIOD: u64 = 2400;
+/// The first seeds whose log starts at an old protocol level, with the features of the seeds from 0. Two thirds of them
+/// are raised under load. The pattern repeats from the end of the range.
+pub const OLD_LEVEL_SEEDS: Range<u64> = 3600..4800;
 /// The first seeds in which applications fail acknowledged writes. The pattern repeats after `FAILED_WRITE_PERIOD` seeds.
 pub const FAILED_WRITE_SEEDS: Range<u64> = 2400..2500;
 pub(crate) const FAILED_WRITE_PERIOD: u64 = 4800;
@@ -115,12 +115,14 @@ pub(crate) struct Route {
     pub(crate) receiver: Option<ClassId>,
 }
 
-/// The move of a log with keys to [`SCRIPTS_LEVEL`].
+/// The log's protocol level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeyUpgrade {
-    Never,
-    Pending,
-    Done,
+pub(crate) enum Level {
+    Newest,
+    /// The lowest that has the run's features.
+    Old,
+    /// Like `Old`, until the operator raises it to the newest.
+    Rising,
 }
 
 #[derive(Clone, Debug)]
@@ -129,7 +131,7 @@ pub(crate) struct Scenario {
     pub(crate) rollouts: Option<Rollouts>,
     /// The number of different keys, if commands have any.
     pub(crate) keys: Option<u8>,
-    pub(crate) key_upgrade: KeyUpgrade,
+    pub(crate) level: Level,
     pub(crate) classes: [Class; 2],
     pub(crate) dedup: Dedup,
     pub(crate) has_events: bool,
@@ -155,9 +157,7 @@ pub(crate) struct Scenario {
     pub(crate) shares_state: bool,
     /// It has `rollout.initialState: FirstPod`.
     pub(crate) shares_first_start: bool,
-    /// The log is at [`PACING_LEVEL`], so hashes arrive late and slow checks are spaced.
-    pub(crate) has_late_hashes: bool,
-    /// The log is at [`STREAMED_CALLS_LEVEL`], and one call of each command is streamed.
+    /// One call of each command is streamed.
     pub(crate) has_streams: bool,
     /// Applications of the class [`ROLLING`] fail acknowledged writes, and there are no random faults.
     pub(crate) fails_writes: bool,
@@ -191,7 +191,7 @@ impl Scenario {
             subscriptions: Vec::new(),
             rollouts: None,
             keys: None,
-            key_upgrade: KeyUpgrade::Never,
+            level: Level::Newest,
             classes: [class(2..=3), class(1..=2)],
             dedup: Dedup {
                 window: pick(rng, [16, 64, 1000]),
@@ -211,7 +211,6 @@ impl Scenario {
             are_handovers_off: false,
             shares_state: false,
             shares_first_start: false,
-            has_late_hashes: false,
             has_streams: false,
             fails_writes: false,
             has_long_turns: false,
@@ -315,9 +314,7 @@ impl Scenario {
     /// Call it for a scenario with keys.
     pub(crate) fn add_long_turns(&mut self) {
         self.has_long_turns = true;
-        self.has_late_hashes = true;
         self.rollouts = None;
-        self.key_upgrade = KeyUpgrade::Never;
         self.dedup.window = 1000;
         self.snapshot_every = LONG_TURN_SNAPSHOT_EVERY;
         let class = &mut self.classes[LONG_TURN_CLASS];
@@ -354,19 +351,33 @@ impl Scenario {
         EngineName { namespace: "simulation".into(), name: "engine".into() }
     }
 
+    /// The lowest level that has the run's features.
+    fn old_level(&self) -> u32 {
+        match (self.keys, self.rollouts) {
+            _ if self.shares_state => 20,
+            _ if self.has_subscriptions() => 16,
+            (Some(_), _) => 13,
+            (None, Some(_)) => 12,
+            (None, None) => 9,
+        }
+    }
+
     /// The settings entry of the log.
     pub(crate) fn settings(&self) -> Settings {
+        let is_newest = self.level == Level::Newest;
         let classes = CLASSES.iter().zip(&self.classes).enumerate().map(|(id, (name, class))| {
             let &Class { idempotent, max_attempts, makes_calls, .. } = class;
             let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
             settings.final_statuses.extend(self.fails_writes.then_some(FAILED_WRITE));
+            settings.extensions.ignore_field_order = is_newest;
+            settings.extensions.omit_invalid_attributes = is_newest && class.batch.is_some();
             settings.digest_generation = class.digest_generation;
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
             settings.extensions.streamed.extend(self.has_streams.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id) && !self.are_handovers_off;
             settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
             if let Some(concurrency) = &mut settings.extensions.concurrency {
-                concurrency.any_script = self.key_upgrade == KeyUpgrade::Done;
+                concurrency.any_script = is_newest;
             }
             for route in self.subscriptions.iter().filter(|route| route.source == id) {
                 let subscription = settings.extensions.subscriptions.entry(route.name.into()).or_default();
@@ -379,16 +390,7 @@ impl Scenario {
             engine: Self::engine(),
             cluster: CLUSTER.into(),
             version: None,
-            level: Some(match (self.keys, self.rollouts) {
-                _ if self.has_streams => STREAMED_CALLS_LEVEL,
-                _ if self.has_late_hashes => PACING_LEVEL,
-                _ if self.shares_state => RESYNC_LEVEL,
-                _ if self.key_upgrade == KeyUpgrade::Done => SCRIPTS_LEVEL,
-                _ if self.has_subscriptions() => EVENT_CONTROLS_LEVEL,
-                (Some(_), _) => CONCURRENCY_LEVEL,
-                (None, Some(_)) => HANDOVER_LEVEL,
-                (None, None) => RECORDING_LEVEL,
-            }),
+            level: Some(if is_newest { PROTOCOL_LEVEL } else { self.old_level() }),
             totals: None,
             events: self.has_events.then(EventSettings::default),
             dedup: self.dedup,

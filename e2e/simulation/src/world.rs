@@ -16,8 +16,8 @@ use crate::damage::Damage;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS, KeyUpgrade, LATE_SEEDS,
-    LONG_TURN_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, STREAM_SEEDS,
+    COMBINED_SEEDS, ClassId, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, Level,
+    OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, STREAM_PERIOD, STREAM_SEEDS,
     SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
@@ -195,9 +195,6 @@ impl World {
         }
         if KEYED_SEEDS.contains(&(seed % KEYED_SEEDS.end)) {
             scenario.add_keys(&mut rng);
-            if seed.is_multiple_of(3) {
-                scenario.key_upgrade = KeyUpgrade::Pending;
-            }
         }
         if SUBSCRIPTION_SEEDS.contains(&(seed % SUBSCRIPTION_PERIOD)) {
             scenario.add_subscriptions(&mut rng, seed);
@@ -211,8 +208,9 @@ impl World {
         if FAILED_WRITE_SEEDS.contains(&(seed % FAILED_WRITE_PERIOD)) && seed < ONLY_COMBINED_FROM {
             scenario.add_failed_writes(&mut rng, seed);
         }
-        scenario.has_late_hashes = LATE_SEEDS.contains(&(seed % LATE_SEEDS.end));
-        if STREAM_SEEDS.contains(&(seed % LATE_SEEDS.end)) {
+        if OLD_LEVEL_SEEDS.contains(&(seed % OLD_LEVEL_SEEDS.end)) && seed < ONLY_COMBINED_FROM {
+            scenario.level = if rng.u8(..3) == 0 { Level::Old } else { Level::Rising };
+        } else if STREAM_SEEDS.contains(&(seed % STREAM_PERIOD)) {
             scenario.add_streams();
         }
         if LONG_TURN_SEEDS.contains(&seed) {

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LATE_SEEDS, LONG_TURN_SEEDS, Report,
-    SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS, run, run_all,
+    COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS,
+    Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -25,7 +25,6 @@ fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
     for (what, least) in [
         ("overlapping deliveries", 1000),
         ("deliveries at the concurrency limit", 100),
-        ("upgrades of the keys", 20),
         ("early responses", 100),
         ("early responses to retries", 10),
         ("overlapping deliveries in doubt", 10),
@@ -137,8 +136,8 @@ fn seeds_with_origins_and_resyncs_survive_a_crash_at_every_step() {
 }
 
 #[test]
-fn seeds_with_late_hashes_keep_every_invariant_and_pace_their_checks() {
-    let report = run_without_failure(LATE_SEEDS.start..LATE_SEEDS.start + 30);
+fn hashes_arrive_late_and_slow_checks_are_paced() {
+    let report = run_without_failure(1200..1230);
     for (what, least) in [
         ("votes that are ten commands late", 30),
         ("ticks at which a pod's checks are paced", 30),
@@ -151,17 +150,23 @@ fn seeds_with_late_hashes_keep_every_invariant_and_pace_their_checks() {
 }
 
 #[test]
+fn old_logs_keep_every_invariant_and_are_raised_under_load() {
+    check_old_logs(8);
+}
+
+#[test]
 #[ignore = "is slow: cargo verify --full"]
-fn seeds_with_late_hashes_keep_every_invariant_with_every_feature() {
-    for (seeds, count) in [
-        (0..100, 100),
-        (KEYED_SEEDS, 25),
-        (SUBSCRIPTION_SEEDS, 25),
-        (COMBINED_SEEDS, 25),
-        (SHARING_SEEDS, 60),
-    ] {
-        let first = LATE_SEEDS.start + seeds.start;
-        run_without_failure(first..first + count);
+fn many_old_logs_keep_every_invariant_and_are_raised_under_load() {
+    check_old_logs(60);
+}
+
+/// Runs `count` seeds with each group of features.
+fn check_old_logs(count: u64) {
+    for seeds in [0..100, KEYED_SEEDS, SUBSCRIPTION_SEEDS, COMBINED_SEEDS, SHARING_SEEDS] {
+        let first = OLD_LEVEL_SEEDS.start + seeds.start;
+        let report = run_without_failure(first..first + count);
+        let raises = report.counts.get("raises of the level").copied().unwrap_or_default();
+        assert!((count / 3..count).contains(&raises), "{raises} of {count} logs were raised: {report:?}");
     }
 }
 
