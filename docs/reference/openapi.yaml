@@ -463,8 +463,7 @@ components:
         Every other request needs `Authorization: Bearer TOKEN`, which the `decree` command sends for you. The operator generates
         the key `token` in the Secret `decree-ENGINE.api`. To rotate it, delete that Secret and allow a few minutes.
 
-        The restriction needs no restart. It is in effect once the sidecar's status has `localApiRestricted`. **A running
-        sidecar of 0.2.0 or earlier stays open** until you replace its pod. `ProtocolLevelPending` names such pods.
+        The restriction needs no restart. It is in effect once the sidecar's status has `localApiRestricted`.
 
   parameters:
     Name: {name: name, in: path, required: true, schema: {type: string}}

@@ -22,6 +22,8 @@
 //!
 //! **Once the copies are equal, snapshots and events must resume and disputes must end, without a remedy.**
 //!
+//! The log has the newest protocol level, so hashes and votes are up to 25 seconds late, and checks are paced.
+//!
 //! Some seeds add a feature, with its own faults and checks:
 //!
 //! | Seeds | Feature | Checks |
@@ -31,10 +33,10 @@
 //! | 300 to 399 of every 600 | Subscriptions | The log has exactly the model's events. Each is delivered or listed as refused, and no trim deletes an unsent one. |
 //! | 400 to 499 of every 600, and all from 1,000,000 | All three | Also with events that are poison for the receiving class |
 //! | 600 to 699 of every 1,200 | Origins, and resyncs from any pod | Each migration draws a secret, which all Ready agents of an activation must share. Another pod loads and checks a resync's snapshot first, and none serves that of an aborted one. Afterward, no agent applies a command with its old state. |
-//! | The last 1,200 of every 2,400 | Hashes and votes that are up to 25 seconds late, and paced checks | All of the above |
 //! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes | Every replica and replay gets the same lines and the same end. No incomplete stream ends without an error. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
 //! | 2,600 to 2,603 | In place of the faults, turns of 150 seconds with keys | Each snapshot stops the keys only once, is stored, and reports its wait for the pacing. |
+//! | The last 1,200 of every 4,800 | An old protocol level, which is raised under load in two thirds of them | All of the above |
 //!
 //! **If a seed fails, fix the product.** A check may exempt only what docs/guarantees.md states as a limit:
 //!
