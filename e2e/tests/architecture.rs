@@ -107,6 +107,24 @@ fn top_level_modules_and_their_children_import_without_cycles() {
     }
 }
 
+/// The table in each program's `lib.rs` lists its modules from the bottom up.
+#[test]
+fn no_module_imports_one_that_is_listed_after_it() {
+    for folder in ["sidecar", "operator", "operator/cli"] {
+        let library = root().join(folder).join("src/lib.rs");
+        let text = std::fs::read_to_string(&library).unwrap();
+        let rows = text.lines().filter(|line| line.starts_with("//! | "));
+        let layers: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+        assert!(layers.len() > 1, "{folder} lists no modules");
+        let edges = imports::between_siblings(&imports::edges(&tree::modules(&library)), 1);
+        for (index, layer) in layers.iter().enumerate() {
+            let mut imported = edges.get(*layer).into_iter().flatten();
+            let upward = imported.find(|module| !layers[..index].contains(&module.as_str()));
+            assert_eq!(upward, None, "{folder}: {layer} imports upward");
+        }
+    }
+}
+
 #[test]
 fn unsafe_code_is_in_one_module() {
     let allowing: Vec<_> = CRATES
