@@ -25,13 +25,13 @@ use crate::protocol::pacing::Activity;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 use crate::snapshot::capture::CapturedState;
+use crate::snapshot::deferred_writer::DeferredWriter;
 use crate::snapshot::error::Error;
 use crate::snapshot::ignored::Ignored;
 use crate::snapshot::kept::Frozen;
 use crate::snapshot::manifest::SnapshotId;
 use crate::snapshot::observe::Task;
 use crate::snapshot::part::PartWriter;
-use crate::snapshot::spool::Spool;
 use crate::snapshot::staging::Staging;
 
 pub(crate) mod class_start;
@@ -288,7 +288,8 @@ impl<'a> Round<'a> {
             // The application may serve only one connection at a time.
             self.dispatcher.disconnect().await;
             let part = PartWriter::create(staging, id.part_name("state"))?;
-            let mut out = Box::new(Spool::new(part, self.checks.spool_area(self.context, occasion)));
+            let mut out =
+                Box::new(DeferredWriter::new(part, self.checks.deferral_area(self.context, occasion)));
             let transfer = self.access.app.open_transfer().await.map_err(Error::Failed)?;
             let headers = transfer.save(&save, &mut out).await.map_err(Error::Failed)?;
             (DraftState::Exported(out, headers), None)

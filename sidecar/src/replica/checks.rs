@@ -195,8 +195,8 @@ impl Checks {
         self.peers.state_checked(found, checked)
     }
 
-    /// Where to spool an export, if it is processed after commands have resumed.
-    pub(super) fn spool_area(&self, context: &Context, occasion: Occasion) -> Option<StagingArea> {
+    /// Where to buffer an export, if it is processed after commands have resumed.
+    pub(super) fn deferral_area(&self, context: &Context, occasion: Occasion) -> Option<StagingArea> {
         let area = context.snapshots.as_ref()?.snapshots.staging().ok()?;
         self.state.finishes_late(occasion).then(|| area.clone())
     }
@@ -258,7 +258,7 @@ pub(super) async fn read_state(
             dispatcher.disconnect().await;
         }
         let _busy = context.state.traffic.track();
-        let area = checks.spool_area(context, occasion);
+        let area = checks.deferral_area(context, occasion);
         let check = checks.state.read(instance.clone(), position, occasion, frozen, area).await;
         // A restarted application would have returned an empty state.
         if settled_instance(context, dispatcher) != Some(instance) {

@@ -8,10 +8,10 @@ use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::vote::Vote;
 use crate::replica::checks::check::Checked;
 use crate::snapshot::capture::{Capture, CapturedState};
+use crate::snapshot::deferred_writer::DeferredWriter;
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::{AppState, SnapshotId};
 use crate::snapshot::part::PartWriter;
-use crate::snapshot::spool::Spool;
 use crate::snapshot::staging::Staging;
 
 pub(super) struct Draft {
@@ -30,11 +30,11 @@ pub(super) struct Draft {
 pub(super) enum DraftState {
     Captured(CapturedState),
     /// An export that may still have to be compressed.
-    Exported(Box<Spool<PartWriter>>, StateHeaders),
+    Exported(Box<DeferredWriter<PartWriter>>, StateHeaders),
 }
 
 impl Draft {
-    /// Adds the vote and the state check that went into it. Blocks while a spooled export is compressed, or a pinned
+    /// Adds the vote and the state check that went into it. Blocks while a buffered export is compressed, or a pinned
     /// database is copied.
     pub(super) fn complete(
         self,
@@ -57,9 +57,9 @@ impl Draft {
                 state.release_pins()?;
                 state
             }
-            DraftState::Exported(spool, StateHeaders { content_type, length, .. }) => {
+            DraftState::Exported(writer, StateHeaders { content_type, length, .. }) => {
                 CapturedState::Copied(AppState::Http {
-                    part: spool.finish()?.finish()?,
+                    part: writer.finish()?.finish()?,
                     content_type,
                     length,
                 })

@@ -353,7 +353,7 @@ impl StateChecks {
     }
 
     /// Copies the state of `instance`, which is that after `position`, unless a snapshot has `frozen` it already. A
-    /// response is spooled in `area`. Returns `None` without a state check.
+    /// response is buffered in `area`. Returns `None` without a state check.
     pub(super) async fn read(
         &mut self,
         instance: InstanceId,

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::check::Hashing;
 use super::file_checker::FileChecker;
 use crate::replica::ports::state_endpoints::StateEndpoints;
+use crate::snapshot::deferred_writer::DeferredWriter;
 use crate::snapshot::files::FileState;
-use crate::snapshot::spool::Spool;
 use crate::snapshot::staging::StagingArea;
 use crate::util::sha256::Sha256;
 
@@ -60,7 +60,7 @@ impl StateChecker {
         self.config.borrow().as_ref().filter(|check| check.path != VOLUME || self.files.is_some()).map(read)
     }
 
-    /// Requests the state. It is spooled in `area` if there is one, and otherwise hashed as it arrives.
+    /// Requests the state. It is buffered in `area` if there is one, and otherwise hashed as it arrives.
     pub(super) async fn request(
         &self,
         path: &str,
@@ -68,11 +68,12 @@ impl StateChecker {
         area: Option<StagingArea>,
     ) -> Result<Hashing, String> {
         let limit = self.app.timeout();
-        let mut spool = Spool::new(StateHasher::new(ignored), area);
-        let request = self.app.open_transfer().await?.save(path, &mut spool);
+        let mut writer = DeferredWriter::new(StateHasher::new(ignored), area);
+        let request = self.app.open_transfer().await?.save(path, &mut writer);
         timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
         Ok(Box::new(move || {
-            let hasher = spool.finish().map_err(|error| format!("cannot read the spooled state: {error}"))?;
+            let hasher =
+                writer.finish().map_err(|error| format!("cannot read the buffered state: {error}"))?;
             Ok(FileState { hash: hasher.finish()?, ..FileState::default() }.into())
         }))
     }

@@ -13,7 +13,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const SPACE_CHECK_BYTES: u64 = 16 << 20;
 
 /// Delays the writes to a slow sink until [`Self::finish`]. Once the volume has no space to spare, it passes them on at once.
-pub(crate) struct Spool<W> {
+pub(crate) struct DeferredWriter<W> {
     sink: W,
     /// `None` if writes go straight to the sink.
     area: Option<StagingArea>,
@@ -23,7 +23,7 @@ pub(crate) struct Spool<W> {
     buffer: Vec<u8>,
 }
 
-impl<W: Write> Spool<W> {
+impl<W: Write> DeferredWriter<W> {
     pub(crate) fn new(sink: W, area: Option<StagingArea>) -> Self {
         Self { sink, area, file: None, file_bytes: 0, buffer: Vec::new() }
     }
@@ -40,7 +40,7 @@ impl<W: Write> Spool<W> {
             Some(open) => open,
             absent => {
                 let staging = area.create()?;
-                absent.insert((File::create_new(staging.path("spool"))?, staging))
+                absent.insert((File::create_new(staging.path("deferred"))?, staging))
             }
         };
         if self.file_bytes.is_multiple_of(SPACE_CHECK_BYTES) && !staging.has_spare(SPACE_CHECK_BYTES)? {
@@ -65,7 +65,7 @@ impl<W: Write> Spool<W> {
     }
 }
 
-impl<W: Write> Write for Spool<W> {
+impl<W: Write> Write for DeferredWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() == BUFFER_BYTES
             && let Some(area) = self.area.take()
@@ -73,7 +73,7 @@ impl<W: Write> Write for Spool<W> {
             match self.spill(&area) {
                 Ok(()) => self.area = Some(area),
                 Err(error) => {
-                    tracing::debug!(%error, "cannot spool the state; commands wait while it is processed");
+                    tracing::debug!(%error, "cannot buffer the state on disk; commands wait while it is processed");
                     self.drain()?;
                 }
             }
@@ -100,12 +100,12 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let mut content = (0..251).collect::<Vec<u8>>().repeat(length / 251 + 1);
         content.truncate(length);
-        let mut spool = Spool::new(Vec::new(), Some(StagingArea::new(state.path(), volume_bytes)));
+        let mut writer = DeferredWriter::new(Vec::new(), Some(StagingArea::new(state.path(), volume_bytes)));
         for chunk in content.chunks(100_003) {
-            spool.write_all(chunk).unwrap();
+            writer.write_all(chunk).unwrap();
         }
-        let early = spool.sink.len();
-        assert!(spool.finish().unwrap() == content);
+        let early = writer.sink.len();
+        assert!(writer.finish().unwrap() == content);
         early
     }
 
