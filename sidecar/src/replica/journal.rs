@@ -42,6 +42,7 @@ mod format;
 pub(crate) mod fuzz;
 mod identity_index;
 mod intent;
+mod migrate;
 mod missing_write;
 pub(super) mod open;
 pub(super) mod owner;
@@ -62,8 +63,6 @@ use window::{Window, WindowRow};
 
 const CHECKPOINT: &str = "bookmark";
 const SETTINGS: &str = "settings";
-/// Legacy key for the delivery intent, from before it had its own file.
-const LEGACY_INTENT: &str = "begun";
 /// Deliveries up to this sequence number have finished. The higher of this and the checkpoint's number
 /// applies.
 const ENDED: &str = "ended";
@@ -73,22 +72,17 @@ const MISMATCH: &str = "differs";
 const CONTRADICTIONS: &str = "contradictions";
 const DISPUTE: &str = "dispute";
 const DOUBTS: &str = "doubts";
-/// Written only once the log is at protocol level 21, at which older sidecars halt.
 const PACING: &str = "pacing";
 const REBOOTED: &str = "rebooted";
 /// The journal that was discarded was damaged.
 const DAMAGED: &str = "damaged";
 /// The instance that was already listening when a journal was discarded.
 const SURVIVOR: &str = "survivor";
-/// Written only once the log is at protocol level 3, at which older sidecars halt.
 const TOTALS: &str = "totals";
-/// Empty until the log is at protocol level 9, at which older sidecars halt.
 const SCHEDULES: &str = "schedules";
 const SUBSCRIPTIONS: &str = "subscriptions";
-/// The large part of the subscriptions, which rarely changes. Written only once the log is at protocol level 16, at
-/// which older sidecars halt.
+/// The large part of the subscriptions, which rarely changes.
 const REFUSED_EVENTS: &str = "refused-events";
-/// Written only once the log is at protocol level 12, at which older sidecars halt.
 const REVISIONS: &str = "revisions";
 /// The instance that is receiving a snapshot.
 const RESTORING: &str = "restoring";

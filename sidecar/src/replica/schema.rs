@@ -32,15 +32,12 @@ pub(crate) struct Checkpoint {
     /// The range and size of the retained results.
     pub(crate) kept: Retained,
     /// The instance that holds the applied commands, or `None` if nothing has been applied.
-    #[serde(rename = "life")]
     pub(crate) instance: Option<instance::InstanceId>,
     /// Whether any sidecar process has reached its startup head.
     pub(crate) reached: bool,
     /// The log is being replayed into a new application instance.
-    #[serde(default)]
     pub(crate) rebuilding: bool,
     /// Deliveries up to this sequence number have finished.
-    #[serde(default)]
     pub(crate) ended: u64,
 }
 
@@ -114,8 +111,6 @@ impl Checkpoint {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes.split_first()? {
             (&CHECKPOINT_FORMAT, rest) => postcard::from_bytes(rest).ok(),
-            // The JSON format of earlier builds.
-            (b'{', _) => serde_json::from_slice(bytes).ok(),
             _ => None,
         }
     }
@@ -136,11 +131,10 @@ impl Checkpoint {
 pub(crate) struct DeliveryIntent {
     pub(crate) position: Position,
     pub(crate) attempt: u32,
-    #[serde(rename = "life")]
     pub(crate) instance: instance::InstanceId,
     pub(crate) idempotent: bool,
     /// The last command's position, if the delivery is a batch or overlaps others. It is stored after the other fields,
-    /// where older builds ignore it.
+    /// and may be absent there.
     #[serde(skip)]
     pub(crate) batch_end: Option<Position>,
 }

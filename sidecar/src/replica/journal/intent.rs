@@ -119,7 +119,7 @@ fn decode(slot: &[u8]) -> Option<Slot> {
     }
     let (number, intent) = checked.get(4..)?.split_first_chunk::<8>()?;
     let intent = postcard::take_from_bytes(intent).ok().map(|(intent, rest)| DeliveryIntent {
-        // Older builds wrote nothing here.
+        // A slot may end before this field.
         batch_end: postcard::from_bytes(rest).ok().flatten(),
         ..intent
     });

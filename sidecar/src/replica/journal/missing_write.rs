@@ -1,4 +1,4 @@
-//! Keeps an application instance's missing writes through a restart of the sidecar. An older sidecar ignores the row.
+//! Keeps an application instance's missing writes through a restart of the sidecar.
 
 use serde::{Deserialize, Serialize};
 

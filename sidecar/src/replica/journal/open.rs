@@ -9,13 +9,14 @@ use decree_wire::settings::Settings;
 use serde::de::DeserializeOwned;
 
 use super::intent::IntentFile;
+use super::migrate::migrate;
 use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DISPUTE, DOUBTS, ENDED, Error, Journal, LEGACY_INTENT,
-    MISMATCH, PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS,
-    SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DISPUTE, DOUBTS, ENDED, Error, Journal, MISMATCH, PACING,
+    REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS,
+    SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::protocol::pacing::Pacing;
@@ -85,7 +86,7 @@ impl Journal {
         let open = || {
             create_if_missing(folder, &name, listening)?;
             owner::label(&path, pod);
-            format::migrate(&path)?;
+            migrate(&path)?;
             Self::recover(&path, Arc::clone(&lock))
         };
         match open() {
@@ -133,7 +134,7 @@ impl Journal {
             checkpoint,
             settings: journal.row(SETTINGS)?,
             unreadable_intent: matches!(open_intent, Some(None)),
-            intent: journal.migrate_legacy_intent()?.or(open_intent.flatten()),
+            intent: open_intent.flatten(),
             attempts: journal.row(ATTEMPTS)?.unwrap_or_default(),
             replay_target: journal.row(REPLAY_TARGET)?,
             mismatch: journal.row(MISMATCH)?,
@@ -154,16 +155,6 @@ impl Journal {
             restoring: journal.row(RESTORING)?,
         };
         Ok((journal, recovered))
-    }
-
-    /// Migrates a delivery intent from the legacy row to the intent file.
-    fn migrate_legacy_intent(&self) -> Result<Option<DeliveryIntent>, Error> {
-        let Some(intent) = self.row(LEGACY_INTENT)? else { return Ok(None) };
-        self.intents.write(&intent)?;
-        let mut batch = Batch::default();
-        batch.remove(LEGACY_INTENT);
-        self.commit(batch)?;
-        Ok(Some(intent))
     }
 
     pub(super) fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use decree_wire::command::Identity;
 use decree_wire::position::Incarnation;
 use decree_wire::settings::Dedup;
-use fjall::{Database, KeyspaceCreateOptions};
 
 use super::record::Update;
 use super::window::SEGMENT_POSITIONS;
@@ -17,6 +16,8 @@ use crate::replica::handle::Handle;
 use crate::replica::schema::{EarlyResult, Retained};
 use crate::replica::state::ReplicaState;
 use crate::replica::status::waiters::Watermarks;
+
+mod old_formats;
 
 const BOUNDS: Dedup = Dedup { window: 10, outcomes: 5, outcome_bytes: 1 << 20 };
 
@@ -206,34 +207,6 @@ fn an_intent_stays_open_until_the_commit_that_ends_its_delivery() {
 }
 
 #[test]
-fn a_json_checkpoint_and_a_legacy_intent_row_are_migrated() {
-    let folder = tempfile::tempdir().unwrap();
-    let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-    let old = serde_json::json!({
-        "incarnation": "i", "last": null, "log_time": 5, "chain": {"hash": vec![7; 32], "compared": null},
-        "floor": 1, "swept": 0, "kept": {"from": 0, "count": 0, "bytes": 0}, "life": null, "reached": true,
-    });
-    let mut batch = Batch::default();
-    put(&mut batch, CHECKPOINT, &old).unwrap();
-    let instance = serde_json::json!({"boot": "boot", "listeners": [7]});
-    let legacy = serde_json::json!({"position": 8, "attempt": 2, "life": instance, "idempotent": false});
-    put(&mut batch, LEGACY_INTENT, &legacy).unwrap();
-    journal.commit(batch).unwrap();
-    drop(journal);
-    std::fs::remove_file(folder.path().join("journal-boot/begun")).unwrap();
-    for _ in 0..2 {
-        let (_, recovered) = Journal::open(folder.path(), "boot", "pod").unwrap();
-        let checkpoint = recovered.checkpoint.unwrap();
-        assert_eq!((checkpoint.log_time, checkpoint.chain.hash, checkpoint.floor), (5, [7; 32], Position(1)));
-        assert_eq!(recovered.intent, Some(intent(8, 2)));
-    }
-    let (journal, recovered) = Journal::open(folder.path(), "boot", "pod").unwrap();
-    record_void(&journal, &mut recovered.checkpoint.unwrap(), 8, BOUNDS);
-    drop(journal);
-    assert_eq!(Journal::open(folder.path(), "boot", "pod").unwrap().1.intent, None);
-}
-
-#[test]
 fn a_journal_from_another_boot_is_discarded() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, recovered) = Journal::open(folder.path(), "one", "pod").unwrap();
@@ -351,84 +324,6 @@ fn a_frozen_window_fails_once_the_replica_starts_over() {
         assert!(frozen.delivered(Position(1)).is_err());
         assert!(frozen.window(Position(0)..=END, &mut |_, _| Ok(())).is_err());
         assert_eq!(find(&journal, 1), None);
-    }
-}
-
-#[test]
-fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("journal-boot");
-    let result = ApplyResult::Applied(outcome(201));
-    let last = Some(applied(5, result.clone(), BOUNDS, Position(0)).entry.last());
-    let checkpoint = Checkpoint { last, ..new_checkpoint() };
-    let key = 5_u64.to_be_bytes();
-    let hash = identity_key(5).0;
-    let database = Database::builder(&path).open().unwrap();
-    for (keyspace, key, value) in [
-        ("state", &b"bookmark"[..], checkpoint.encode().unwrap()),
-        ("identities", &hash, [&key[..], &[9; 32]].concat()),
-        ("positions", &key, [&hash[..], &[5]].concat()),
-        ("fates", &key, result.encode()),
-    ] {
-        database.keyspace(keyspace, KeyspaceCreateOptions::default).unwrap().insert(key, value).unwrap();
-    }
-    drop(database);
-    IntentFile::open(&path).unwrap().0.write(&intent(6, 1)).unwrap();
-    std::fs::write(path.join(store::NAME), "left by an interrupted migration").unwrap();
-    for _ in 0..2 {
-        let (journal, recovered) = Journal::open(folder.path(), "boot", "pod").unwrap();
-        assert_eq!(
-            (recovered.checkpoint.as_ref(), recovered.intent),
-            (Some(&checkpoint), Some(intent(6, 1)))
-        );
-        assert_eq!(
-            journal.identity(&identity_key(5), END).unwrap(),
-            Some((Position(5), Fingerprint([9; 32])))
-        );
-        assert_eq!(results(&journal), [(5, result.clone())]);
-        assert!(journal.freeze().delivered(Position(5)).unwrap().unwrap().is_incomplete);
-        assert!(Database::builder(&path).open().is_err() && !path.join("keyspaces").exists());
-    }
-    std::fs::write(path.join("version"), "decree journal 5\n").unwrap();
-    assert!(Journal::open(folder.path(), "boot", "pod").unwrap_err().detail.contains("unknown format"));
-}
-
-#[test]
-fn a_journal_of_format_2_or_3_keeps_its_window_wherever_the_migration_was_interrupted() {
-    let slot = |n, flags_and_kind: [u8; 2]| [&[9; 32][..], &identity_key(n).0, &flags_and_kind].concat();
-    let narrow = [slot(0, [5, 2]), vec![0; 66], slot(2, [0, 1]), vec![7; 30]].concat();
-    let wide = [slot(0, [5, 0]), vec![0, 0, 0, 2], vec![0; 70], slot(2, [0, 0]), vec![0, 0, 0, 1]].concat();
-    assert_eq!(window::widen_slots(&narrow), wide);
-    let checked = window::add_checksums(0, &wide);
-    let partial = vec![1; 100];
-    for (version, old, new, newest) in [
-        (2, Some(&narrow), None, None),
-        (2, Some(&narrow), Some(&partial), None),
-        (3, Some(&narrow), Some(&wide), None),
-        (3, None, Some(&wide), None),
-        (3, Some(&wide), None, None),
-        (3, Some(&wide), None, Some(&partial)),
-        (4, Some(&wide), None, Some(&checked)),
-        (4, None, None, Some(&checked)),
-    ] {
-        let folder = tempfile::tempdir().unwrap();
-        let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-        record_void(&journal, &mut new_checkpoint(), 2, BOUNDS);
-        drop(journal);
-        let path = folder.path().join("journal-boot");
-        std::fs::write(path.join("version"), format!("decree journal {version}\n")).unwrap();
-        std::fs::remove_dir_all(path.join("window")).unwrap();
-        for (name, segment) in [("window", old), ("window.new", new), ("window.4", newest)] {
-            let Some(segment) = segment else { continue };
-            std::fs::create_dir(path.join(name)).unwrap();
-            std::fs::write(path.join(name).join("0"), segment).unwrap();
-        }
-        for _ in 0..2 {
-            let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-            assert_eq!([0, 1, 2].map(|n| find(&journal, n)), [Some(0), None, Some(2)]);
-            let first = journal.freeze().delivered(Position(0)).unwrap().unwrap();
-            assert_eq!((first.succeeded, first.is_incomplete, first.response), (Some(true), true, None));
-        }
     }
 }
 

@@ -32,7 +32,7 @@ use crate::replica::schema::DeliveryFlags;
 /// The directory within the journal's. Each file in it is named for its first position.
 pub(super) const NAME: &str = "window";
 pub(super) const SEGMENT_POSITIONS: u64 = 1 << 16;
-const SLOT_BYTES: usize = CONTENT_BYTES + CHECKSUM_BYTES;
+pub(super) const SLOT_BYTES: usize = CONTENT_BYTES + CHECKSUM_BYTES;
 const CONTENT_BYTES: usize = 32 + 32 + 1 + RESPONSE_BYTES + 1;
 const CHECKSUM_BYTES: usize = 4;
 const RESPONSE_BYTES: usize = 4;
@@ -98,7 +98,8 @@ impl WindowRow {
         }
     }
 
-    fn from_content(position: Position, content: &[u8]) -> Option<Self> {
+    /// Decodes a slot without its checksum.
+    pub(super) fn from_content(position: Position, content: &[u8]) -> Option<Self> {
         let (row, rest) = content.split_last_chunk::<{ RESPONSE_BYTES + 1 }>()?;
         let row = match (row, rest) {
             (row, [.., WITH_FLAGS]) | ([row @ .., _], [.., WITHOUT_FLAGS]) => row,
@@ -107,7 +108,7 @@ impl WindowRow {
         Some(Self { response: decode_response(rest), ..Self::decode(position, row)? })
     }
 
-    fn write_slot(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_slot(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&self.fingerprint.0);
         out.extend_from_slice(&self.key.0);
@@ -131,31 +132,6 @@ fn decode_response(bytes: &[u8]) -> Option<ResponseFingerprint> {
     let (status, rest) = bytes.split_first_chunk()?;
     let response = ResponseFingerprint::new(u16::from_be_bytes(*status), *rest.first_chunk()?);
     (response != ResponseFingerprint::NONE).then_some(response)
-}
-
-/// Converts a segment of journal format 2, whose slots have no response fingerprint, to format 3.
-pub(super) fn widen_slots(segment: &[u8]) -> Vec<u8> {
-    let (slots, _) = segment.as_chunks::<{ CONTENT_BYTES - RESPONSE_BYTES }>();
-    let mut widened = Vec::with_capacity(slots.len() * CONTENT_BYTES);
-    for [row @ .., kind] in slots {
-        widened.extend_from_slice(row);
-        encode_response(ResponseFingerprint::NONE, &mut widened);
-        widened.push(*kind);
-    }
-    widened
-}
-
-/// Converts a segment of journal format 3, whose slots have no checksum. It starts at position `first`.
-pub(super) fn add_checksums(first: u64, segment: &[u8]) -> Vec<u8> {
-    let (contents, _) = segment.as_chunks::<CONTENT_BYTES>();
-    let mut slots = Vec::with_capacity(contents.len() * SLOT_BYTES);
-    for (position, content) in (first..).zip(contents) {
-        match WindowRow::from_content(Position(position), content) {
-            Some(row) => row.write_slot(&mut slots),
-            None => slots.extend([0; SLOT_BYTES]),
-        }
-    }
-    slots
 }
 
 fn segment_of(Position(position): Position) -> u64 {
