@@ -13,12 +13,12 @@ pub(crate) mod export;
 mod format;
 pub(crate) mod fuzz;
 pub(crate) mod import;
+pub(crate) mod indexed;
 mod offline;
 mod overlay;
 pub(crate) mod pipe;
 pub(crate) mod reexport;
 mod seed;
-pub(crate) mod spool;
 mod statuses;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -18,7 +18,7 @@ use super::query::{Error, Lookup, Page, Query};
 use super::scan::Scan;
 use super::source::{Facts, Reach, Source};
 use super::story::Story;
-use crate::backup::spool::Spool;
+use crate::backup::indexed::IndexedExport;
 use crate::backup::{self, StateChange, Summary};
 use crate::log::StoredEntry;
 use crate::replica::log_index::LogIndex;
@@ -37,7 +37,7 @@ pub struct ExportFile {
 
 #[derive(Debug)]
 pub(super) struct Content {
-    spool: Spool,
+    indexed: IndexedExport,
     ids: Ids,
 }
 
@@ -55,24 +55,24 @@ impl ExportFile {
     /// # Errors
     /// Fails if it is not valid, or the temporary directory has no space for its entries.
     pub fn open(mut from: impl Read) -> Result<Self, backup::Error> {
-        let spool = Spool::new(&mut from)?;
+        let indexed = IndexedExport::new(&mut from)?;
         // An export of an application's data has neither an engine nor an epoch.
         let unnamed = || Origin::new(EngineName { namespace: String::new(), name: String::new() });
-        let origin = spool.header.history().map_or_else(unnamed, |history| history.origin.clone());
+        let origin = indexed.header.history().map_or_else(unnamed, |history| history.origin.clone());
         let incarnation =
             origin.epochs.last().map_or(Incarnation(String::new()), |last| last.incarnation.clone());
         let facts = Facts {
-            positions: spool.header.start()..spool.end,
+            positions: indexed.header.start()..indexed.end,
             reach: Reach::Export,
             lineage: Lineage { incarnation, ancestors: origin.epochs.clone() },
             origin,
             class: None,
             replicating: None,
-            snapshots: spool.header.snapshots().to_vec(),
+            snapshots: indexed.header.snapshots().to_vec(),
             index: Arc::default(),
             buffers: BufferPool::default(),
         };
-        let mut content = Content { spool, ids: Ids::default() };
+        let mut content = Content { indexed, ids: Ids::default() };
         let ids = index(&Scan::new(&content, &facts));
         content.ids = ids.map_err(|error| backup::Error::Unavailable(error.to_string()))?;
         Ok(Self { content: Arc::new(content), facts })
@@ -80,7 +80,7 @@ impl ExportFile {
 
     #[must_use]
     pub fn summary(&self) -> &Summary {
-        &self.content.spool.summary
+        &self.content.indexed.summary
     }
 
     /// Names the `replicate` classes, which the log does not.
@@ -130,7 +130,7 @@ impl ExportFile {
         let (sender, mut lines) = tokio::sync::mpsc::channel(64);
         let reading = spawn_blocking(move || {
             let engine = file.summary().engine.as_ref().unwrap_or(&file.facts.origin.engine);
-            file.content.spool.read(positions, |StoredEntry { entry, .. }| {
+            file.content.indexed.read(positions, |StoredEntry { entry, .. }| {
                 sender
                     .blocking_send((entry.position, line(&entry, engine, &file.facts.lineage.incarnation)))
                     .is_ok()
@@ -201,16 +201,16 @@ impl Source for Content {
         positions: Range<Position>,
         visit: &mut dyn FnMut(StoredEntry) -> bool,
     ) -> Result<(), Error> {
-        match self.spool.header.start() {
+        match self.indexed.header.start() {
             start if positions.start < start => {
                 Err(Error::NotFound(format!("the export starts at position {start}")))
             }
-            _ => self.spool.read(positions, visit).map_err(Error::unavailable),
+            _ => self.indexed.read(positions, visit).map_err(Error::unavailable),
         }
     }
 
     fn part(&self, part: &Part) -> Result<Box<dyn Read + '_>, Error> {
-        self.spool
+        self.indexed
             .part(&part.name)
             .ok_or_else(|| Error::Unavailable(format!("the export lacks {}", part.name)))
     }
@@ -224,6 +224,6 @@ impl Source for Content {
     }
 
     fn revision(&self, class: &str, position: Position) -> Option<String> {
-        self.spool.summary.revisions.get(class)?.at(position)
+        self.indexed.summary.revisions.get(class)?.at(position)
     }
 }

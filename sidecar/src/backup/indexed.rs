@@ -16,9 +16,9 @@ use super::format::summary::Summary;
 use super::format::verify::{copy_record, decompress, read_header, verify_rest};
 use crate::log::StoredEntry;
 
-/// It leaves out the application's state.
+/// An export whose entries and parts can be read in any order. It leaves out the application's state.
 #[derive(Debug)]
-pub(crate) struct Spool {
+pub(crate) struct IndexedExport {
     pub(crate) header: Header,
     pub(crate) summary: Summary,
     /// The position after the last entry.
@@ -29,7 +29,7 @@ pub(crate) struct Spool {
     parts: BTreeMap<String, Range<u64>>,
 }
 
-impl Spool {
+impl IndexedExport {
     pub(crate) fn new(from: &mut dyn Read) -> Result<Self, Error> {
         let mut frames = FrameReader::open(from)?;
         let (header, _) = read_header(&mut frames)?;
