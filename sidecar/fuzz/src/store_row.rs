@@ -74,15 +74,15 @@ fn instance() -> InstanceId {
     InstanceId { boot: "boot".into(), listeners: [7, 300].into() }
 }
 
-/// One checkpoint, in the legacy JSON format and in the current one.
 fn checkpoints() -> Vec<Vec<u8>> {
-    let values = samples::values();
-    let legacy = samples::json(&json!({
-        "incarnation": "log", "last": values["last"], "log_time": 1, "chain": values["chain"], "floor": 2,
-        "swept": 1, "kept": values["kept"], "life": instance(), "reached": true,
-    }));
-    let (_, current) = fuzz::checkpoint(&legacy).expect("decode the legacy checkpoint");
-    vec![legacy, current]
+    let checkpoint = [
+        &b"\x01\x01i\x01\x09"[..],
+        &[b'm'; 32],
+        b"\x01\x04\x06",
+        &[b'h'; 32],
+        b"\x01\x08\x01d\x05\x04\x0a\x0b\x0c\x01\x01b\x02\x07\xac\x02\x01\x00\x0d",
+    ];
+    vec![checkpoint.concat()]
 }
 
 fn intent() -> Vec<u8> {
