@@ -6,7 +6,6 @@ use std::io::Read;
 use decree_sidecar::app::instance::InstanceId;
 use decree_sidecar::fuzz;
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
-use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::round_trip::same_value;

@@ -9,9 +9,6 @@
 //!
 //! Integers are big-endian. `Header`, `Section` and `End` hold JSON. An `Abort` frame replaces the rest of a file
 //! that could not be completed. The entries come first, because a busy log is trimmed while a large snapshot is sent.
-//!
-//! An export keeps a record's `decree-proposer` header only from protocol level 14. From level 20, its trailer counts
-//! the refused events that it omits.
 
 pub(super) mod classes;
 pub(super) mod entry;

@@ -6,18 +6,18 @@ use std::path::Path;
 use bytes::Bytes;
 use decree_wire::command::Command;
 use decree_wire::entry::{Body, Entry};
-use decree_wire::position::Position;
+use decree_wire::position::{Incarnation, Position};
 
 use super::error::Error;
 use super::format::entry::fingerprint;
 use super::format::header::{Content, Header, Trailer};
 use super::format::writer::Writer;
 use crate::log::StoredEntry;
+use crate::snapshot::blocks::pack::Packing;
 use crate::snapshot::ignored::Ignored;
-use crate::snapshot::manifest::AppState;
+use crate::snapshot::manifest::{AppState, SnapshotId};
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::staging::{Staging, StagingArea};
-use crate::snapshot::volume;
 use crate::util::ambient::{now_ms, random_id};
 
 const STATE_PART: &str = "seed/state";
@@ -35,8 +35,11 @@ pub fn seed_from_files(
     out: impl Write,
 ) -> Result<(), Error> {
     let staging = StagingArea::new(scratch, None).create()?;
-    let part = volume::copy_files(folder, &Ignored::default(), &staging, STATE_PART)?;
-    write_state(class, AppState::Volume { part }, &staging, out)
+    // It only names the parts, which the import renames.
+    let id = SnapshotId::new("seed".into(), Incarnation("seed".into()), Position(0));
+    let packing = Packing { id, base: None, staging };
+    let blocks = packing.pack_volume(folder, &Ignored::default())?;
+    write_state(class, AppState::Blocks(blocks), &packing.staging, out)
 }
 
 /// Exports `body` as what the `snapshot.http` of `class` loads. `scratch` is a temporary directory.

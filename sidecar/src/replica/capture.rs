@@ -317,12 +317,11 @@ impl<'a> Round<'a> {
         let root = self.context.volume.as_ref().ok_or_else(missing)?.root();
         let snapshots = &self.access.snapshots;
         let excluded = Ignored::new(&self.current.settings.class.extensions.snapshot_exclude);
-        let level = self.current.settings.log.level();
         let pinning = if self.checks.state.finishes_late(occasion) { snapshots.pinning() } else { None };
         let frozen = snapshots.kept()?.capture(root, &excluded, pinning, |_| false).await?;
         let state = match &frozen {
-            Some(frozen) => CapturedState::frozen(frozen.clone(), level),
-            None => CapturedState::Copied(snapshots.copy_volume(root, &excluded, level, id, staging).await?),
+            Some(frozen) => CapturedState::frozen(frozen.clone()),
+            None => CapturedState::Copied(snapshots.copy_volume(root, &excluded, id, staging).await?),
         };
         Ok((DraftState::Captured(state), frozen))
     }

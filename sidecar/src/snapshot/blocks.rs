@@ -11,7 +11,7 @@
 
 pub(super) mod base;
 pub(crate) mod index;
-pub(super) mod pack;
+pub(crate) mod pack;
 pub(crate) mod restore;
 #[cfg(test)]
 mod tests;

@@ -139,7 +139,7 @@ fn window(capture: &Capture, base: Option<Manifest>) -> Result<Vec<Segment>, Err
     }
     let mut out =
         SegmentWriter { capture, kind: "window", limit: WINDOW_SEGMENT_RECORDS, segments, open: None };
-    capture.export.window(from.max(floor), &mut |position, record| out.push(position, record, false))?;
+    capture.export.window(from.max(floor), &mut |position, record| out.push(position, record))?;
     out.finish()
 }
 
@@ -205,8 +205,7 @@ pub(super) async fn commands(
             if stored.command.request.as_ref().is_some_and(|request| replaces_resource(&rules, request)) {
                 stored.response = None;
             }
-            let has_routes_or_streams = stored.has_routes_or_streams();
-            out.push(stored.position, &stored.encode()?, has_routes_or_streams)
+            out.push(stored.position, &stored.encode()?)
         })?;
         out.finish()
     })
@@ -254,34 +253,32 @@ struct OpenSegment {
     first: Position,
     last: Position,
     records: u64,
-    has_routes_or_streams: bool,
 }
 
 impl SegmentWriter<'_> {
-    fn push(&mut self, position: Position, record: &[u8], has_routes_or_streams: bool) -> Result<(), Error> {
+    fn push(&mut self, position: Position, record: &[u8]) -> Result<(), Error> {
         let open = match &mut self.open {
             Some(open) => open,
             None => {
                 let out = PartWriter::create(&self.capture.staging, self.capture.id.part_name(self.kind))?;
-                self.open.insert(OpenSegment {
-                    out,
-                    first: position,
-                    last: position,
-                    records: 0,
-                    has_routes_or_streams,
-                })
+                self.open.insert(OpenSegment { out, first: position, last: position, records: 0 })
             }
         };
         open.out.record(&[record])?;
         open.last = position;
         open.records += 1;
-        open.has_routes_or_streams |= has_routes_or_streams;
         if open.records == self.limit { self.close() } else { Ok(()) }
     }
 
     fn close(&mut self) -> Result<(), Error> {
-        if let Some(OpenSegment { out, first, last, records, has_routes_or_streams }) = self.open.take() {
-            self.segments.push(Segment { part: out.finish()?, first, last, records, has_routes_or_streams });
+        if let Some(OpenSegment { out, first, last, records }) = self.open.take() {
+            self.segments.push(Segment {
+                part: out.finish()?,
+                first,
+                last,
+                records,
+                has_routes_or_streams: false,
+            });
         }
         Ok(())
     }

@@ -35,22 +35,18 @@ pub(crate) enum CapturedState {
     Copied(AppState),
     /// The commands are still to be read from the log.
     Commands(Vec<CompactRule>),
-    /// The kept copy is still to be compressed, for a log at this protocol level. That takes it out, so that it does not
-    /// stay frozen during the upload.
-    Frozen {
-        files: Mutex<Option<Frozen>>,
-        level: u32,
-    },
+    /// The kept copy is still to be compressed. That takes it out, so that it does not stay frozen during the upload.
+    Frozen(Mutex<Option<Frozen>>),
 }
 
 impl CapturedState {
-    pub(crate) fn frozen(frozen: Frozen, level: u32) -> Self {
-        Self::Frozen { files: Mutex::new(Some(frozen)), level }
+    pub(crate) fn frozen(frozen: Frozen) -> Self {
+        Self::Frozen(Mutex::new(Some(frozen)))
     }
 
     /// Copies any pinned databases, so that they need not wait for the votes. It blocks.
     pub(crate) fn release_pins(&self) -> Result<(), Error> {
-        if let Self::Frozen { files, .. } = self
+        if let Self::Frozen(files) = self
             && let Some(frozen) = &*files.lock()
         {
             frozen.complete()?;

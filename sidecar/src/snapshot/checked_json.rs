@@ -1,7 +1,14 @@
 //! Small, versioned documents that carry their own checksum: one line of JSON, then its SHA-256.
 //!
-//! Some parts of a snapshot were added without a new format version, and an older sidecar ignores them: the state hash
-//! in the values, a stored command's trailer, response fingerprints and `.rejected` marks.
+//! Each format only adds to the one before, so one decoder reads them all.
+//!
+//! | Format | Adds to a manifest |
+//! | --- | --- |
+//! | 2 | `events` |
+//! | 3 | `originOf` |
+//! | 4 | `events.pending` |
+//! | 5 | The state `blocks` |
+//! | 6 | Commands with routes, or with streamed or large responses |
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -11,17 +18,8 @@ use sha2::{Digest, Sha256};
 use super::error::Error;
 
 /// The version of the snapshot format, which covers these documents and the parts that they reference.
-const FORMAT: u32 = 1;
-/// The version of a manifest with `events`. A sidecar that ignored them would purge unsent events.
-pub(super) const EVENTS_FORMAT: u32 = 2;
-/// The version of a manifest with `originOf`. A sidecar that ignored it would restore the state of an aborted handover.
-pub(super) const ORIGIN_FORMAT: u32 = 3;
-/// The version of a manifest with `events.pending`. A sidecar that ignored them would lose those events.
-pub(super) const RESYNC_FORMAT: u32 = 4;
-/// The version of a manifest whose state is `blocks`.
-pub(super) const BLOCKS_FORMAT: u32 = 5;
-/// The version of a manifest whose commands have routes or streamed responses. An older sidecar would replay them without.
-pub(super) const CALLS_FORMAT: u32 = 6;
+const FORMAT: u32 = 6;
+const OLDEST_FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
@@ -30,11 +28,7 @@ struct Versioned<T> {
 }
 
 pub(crate) fn encode<T: Serialize>(content: &T) -> Result<Bytes, Error> {
-    encode_as(FORMAT, content)
-}
-
-pub(super) fn encode_as<T: Serialize>(format: u32, content: &T) -> Result<Bytes, Error> {
-    let json = serde_json::to_string(&Versioned { format, content }).map_err(Error::failed)?;
+    let json = serde_json::to_string(&Versioned { format: FORMAT, content }).map_err(Error::failed)?;
     Ok(format!("{json}\n{:x}\n", Sha256::digest(&json)).into())
 }
 
@@ -46,7 +40,7 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T,
     let unreadable = |error: serde_json::Error| Error::Failed(format!("cannot parse {name}: {error}"));
     let Versioned::<serde_json::Value> { format, content } =
         serde_json::from_str(json).map_err(unreadable)?;
-    if !(FORMAT..=CALLS_FORMAT).contains(&format) {
+    if !(OLDEST_FORMAT..=FORMAT).contains(&format) {
         return Err(Error::Failed(format!("{name} has snapshot format {format}; upgrade this sidecar")));
     }
     serde_json::from_value(content).map_err(unreadable)

@@ -4,8 +4,7 @@
 //! status and a short hash of its response. A restore compares those, because it cannot recompute the digest once
 //! compaction has dropped commands.
 //!
-//! The entropy is in the attribute `decreeentropy`. From generator 2 on, it starts with the generator, as in `2:`. A
-//! sidecar that predates this halts before it reads the attribute.
+//! The entropy is in the attribute `decreeentropy`. From generator 2 on, it starts with the generator, as in `2:`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,13 +19,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::calls::Recording;
-use crate::protocol::calls::message::is_stream_or_large;
 use crate::protocol::calls::records::Responses;
 use crate::protocol::note::StreamStop;
 
 /// The version byte in front of the [`OriginalResponse`] and the aborted status. Those of another version are ignored.
 const RESPONSE_FORMAT: u8 = 1;
-/// That byte if the command's routes follow too. The manifest's format keeps older sidecars from ignoring them.
+/// That byte if the command's routes follow too.
 const ROUTES_FORMAT: u8 = 2;
 
 /// A command that the application processed.
@@ -87,7 +85,7 @@ struct Layout {
     payload: Bytes,
 }
 
-/// Follows the [`Layout`] unless it has the default value. Older sidecars ignore it.
+/// Follows the [`Layout`] unless it has the default value.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Trailer {
     /// The response is known not to have had a 2xx status.
@@ -109,12 +107,6 @@ impl StoredCommand {
             aborted_status: self.aborted_status,
             ..Recording::default()
         }
-    }
-
-    /// Whether a sidecar below protocol level 22 would misread it.
-    pub(crate) fn has_routes_or_streams(&self) -> bool {
-        !self.calls.routed.is_empty()
-            || self.calls.responses.values().any(|response| is_stream_or_large(response))
     }
 
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
@@ -297,7 +289,7 @@ mod tests {
     #[test]
     fn format_2_adds_the_routes_and_is_stable() {
         let routed = Routes::from([("u".into(), "http://a".into())]);
-        let mut stored = StoredCommand {
+        let stored = StoredCommand {
             position: Position(7),
             log_time: 1,
             identity: Identity { source: "s".into(), id: "i".into() },
@@ -313,13 +305,6 @@ mod tests {
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(bytes).unwrap(), stored);
         assert_eq!(stored.recording().routed, Some(&stored.calls.routed));
-        assert!(stored.has_routes_or_streams());
-
-        stored.calls.routed.clear();
-        for (response, is_new) in [("\x28", false), ("\x02", true)] {
-            stored.calls.responses.insert(CallId { hash: "h".into(), occurrence: 0 }, response.into());
-            assert_eq!(stored.has_routes_or_streams(), is_new);
-        }
     }
 
     #[test]

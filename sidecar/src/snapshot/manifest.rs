@@ -55,7 +55,7 @@ pub(crate) struct Manifest {
     /// The deduplication window, oldest first.
     pub(crate) window: Vec<Segment>,
     pub(crate) state: AppState,
-    /// Set if the class has used handovers. Sidecars that predate it halt at the log's protocol level.
+    /// Set if the class has used handovers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revisions: Option<Box<StoredRevisions>>,
     #[serde(default, skip_serializing_if = "LoggedEvents::is_empty")]
@@ -107,11 +107,11 @@ pub(crate) struct SnapshotId {
 pub(crate) enum AppState {
     /// The response of the `save` endpoint, and its uncompressed length.
     Http { part: Part, content_type: Option<String>, length: u64 },
-    /// A tar archive of the volume.
+    /// A tar archive of the volume. It is only read: a volume is stored as [`Self::Blocks`].
     Volume { part: Part },
     /// The commands to replay, oldest first.
     Commands { segments: Vec<Segment> },
-    /// The volume's files, from protocol level 21.
+    /// The volume's files.
     Blocks(Blocks),
 }
 
@@ -171,7 +171,7 @@ pub(crate) struct Segment {
     pub(crate) first: Position,
     pub(crate) last: Position,
     pub(crate) records: u64,
-    /// Whether any of its commands has routes or a streamed response.
+    /// Only 0.7.0 sets and uses it. It must survive a copy, because that release's members compare their manifests.
     #[serde(default, rename = "routesOrStreams", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_routes_or_streams: bool,
 }
@@ -187,21 +187,7 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, Error> {
-        if let AppState::Commands { segments } = &self.state
-            && segments.iter().any(|segment| segment.has_routes_or_streams)
-        {
-            checked_json::encode_as(checked_json::CALLS_FORMAT, self)
-        } else if matches!(self.state, AppState::Blocks(_)) {
-            checked_json::encode_as(checked_json::BLOCKS_FORMAT, self)
-        } else if self.events.pending.is_some() {
-            checked_json::encode_as(checked_json::RESYNC_FORMAT, self)
-        } else if self.id.origin_of.is_some() {
-            checked_json::encode_as(checked_json::ORIGIN_FORMAT, self)
-        } else if self.events.is_empty() {
-            checked_json::encode(self)
-        } else {
-            checked_json::encode_as(checked_json::EVENTS_FORMAT, self)
-        }
+        checked_json::encode(self)
     }
 
     /// The snapshot replaces the entries before this position.
@@ -406,15 +392,15 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_commands_with_routes_or_streams_need_format_6() {
-        for (has_routes_or_streams, start) in [(false, r#"{"format":1,"#), (true, r#"{"format":6,"#)] {
+    fn a_manifest_has_the_newest_format_and_keeps_the_marks_of_its_segments() {
+        for has_routes_or_streams in [false, true] {
             let mut manifest = manifest("a", 1);
             let part = manifest.values.clone();
             let segment =
                 Segment { part, first: Position(1), last: Position(1), records: 1, has_routes_or_streams };
             manifest.state = AppState::Commands { segments: vec![segment] };
             let encoded = manifest.encode().unwrap();
-            assert!(encoded.starts_with(start.as_bytes()));
+            assert!(encoded.starts_with(br#"{"format":6,"#));
             assert_eq!(checked_json::decode("m", &encoded), Ok(manifest));
         }
     }

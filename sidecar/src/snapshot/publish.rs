@@ -62,10 +62,10 @@ impl Snapshots {
             let events = capture.export.logged_events();
             let state = match &capture.state {
                 CapturedState::Copied(state) => state.clone(),
-                CapturedState::Frozen { files, level } => {
+                CapturedState::Frozen(files) => {
                     let frozen =
                         files.lock().take().ok_or_else(|| Error::failed("the capture is used up"))?;
-                    self.compress(frozen, *level, &capture.id, &capture.staging, priority).await?
+                    self.compress(frozen, &capture.id, &capture.staging, priority).await?
                 }
                 CapturedState::Commands(rules) => {
                     let rules = if may_compact { rules.clone() } else { Vec::new() };
@@ -138,9 +138,9 @@ impl Snapshots {
 fn share_unchanged_state(manifest: &mut Manifest, catalog: &Catalog) {
     let Manifest { id, state, .. } = manifest;
     if id.origin_of.is_some()
-        && let AppState::Http { part, .. } | AppState::Volume { part } = state
+        && let AppState::Http { part, .. } = state
         && let Some(source) = catalog.of(&id.class).find(|source| source.id.position == id.position)
-        && let AppState::Http { part: stored, .. } | AppState::Volume { part: stored } = &source.state
+        && let AppState::Http { part: stored, .. } = &source.state
         && stored.sha256 == part.sha256
     {
         part.clone_from(stored);

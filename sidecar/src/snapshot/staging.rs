@@ -38,7 +38,6 @@ impl StagingArea {
         self.state.join("snapshot-staging")
     }
 
-    /// The kept copy is among the staging directories, so that an older sidecar deletes it after a rollback.
     pub(super) fn kept_copy(&self) -> PathBuf {
         self.folder().join("volume-copy")
     }

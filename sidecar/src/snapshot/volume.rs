@@ -12,13 +12,10 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::error::Error;
-use super::ignored::Ignored;
-use super::part::{Part, PartReader, PartWriter};
-use super::staging::Staging;
+use super::part::PartReader;
 use crate::util::file_lock::FileLock;
 
-pub(super) mod archive;
+mod archive;
 pub(crate) mod content;
 pub(super) mod entry;
 #[cfg(test)]
@@ -29,7 +26,6 @@ pub(super) mod walk;
 
 pub(crate) use archive::check as check_archive;
 use folder::{IGNORED, MARKER, remove};
-use walk::{Attempt, until_stable};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -127,23 +123,6 @@ impl Volume {
         self.marker.write_all_at(released_line(&self.pod_uid).as_bytes(), self.owner.len() as u64)?;
         self.marker.sync_all()
     }
-}
-
-/// Archives the files under `root` in a new part, retrying while they change.
-pub(crate) fn copy_files(
-    root: &Path,
-    excluded: &Ignored,
-    staging: &Staging,
-    name: &str,
-) -> Result<Part, Error> {
-    let attempt = until_stable(|| {
-        let mut out = PartWriter::create(staging, name.to_owned())?;
-        match archive::write(root, excluded, &mut out)? {
-            Some(changed) => Ok(Attempt::Torn(changed)),
-            None => out.finish().map(Attempt::Stable),
-        }
-    });
-    attempt?.into_result()
 }
 
 /// Blocks until the sidecar of this pod has released the volume. The pod's conditions explain a long wait.

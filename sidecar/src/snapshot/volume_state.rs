@@ -1,10 +1,9 @@
-//! Turns a volume into the state of a snapshot and back: as blocks, or as a tar archive below their protocol level.
+//! Turns a volume into the state of a snapshot and back.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::settings::BLOCKS_LEVEL;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +19,7 @@ use super::manifest::{AppState, Blocks, SnapshotId};
 use super::part::{Part, PartReader};
 use super::staging::Staging;
 use super::store::{Store, fetch_or_mark};
-use super::volume::{Volume, copy_files};
+use super::volume::Volume;
 use crate::util::ambient;
 use crate::util::background::Job;
 
@@ -37,23 +36,17 @@ pub(super) enum Priority {
 
 /// These methods may be called from any runtime.
 impl Snapshots {
-    /// Compresses the application's own files into `staging`, while commands are paused. `level` is that of the log.
+    /// Compresses the application's own files into `staging`, while commands are paused.
     pub(crate) async fn copy_volume(
         &self,
         root: &Path,
         excluded: &Ignored,
-        level: u32,
         id: &SnapshotId,
         staging: &Staging,
     ) -> Result<AppState, Error> {
         let root = root.to_owned();
         let excluded = excluded.clone();
         let staging = staging.clone();
-        if level < BLOCKS_LEVEL {
-            let name = id.part_name("state");
-            let part = blocking(move || copy_files(&root, &excluded, &staging, &name)).await?;
-            return Ok(AppState::Volume { part });
-        }
         let base = timeout(BASE_TIMEOUT, self.stage_base(id, &staging)).await.unwrap_or(Ok(None))?;
         let packing = Packing { id: id.clone(), base, staging };
         blocking(move || packing.pack_volume(&root, &excluded).map(AppState::Blocks)).await
@@ -63,22 +56,13 @@ impl Snapshots {
     pub(super) async fn compress(
         &self,
         frozen: Frozen,
-        level: u32,
         id: &SnapshotId,
         staging: &Staging,
         priority: Priority,
     ) -> Result<AppState, Error> {
-        let has_blocks = level >= BLOCKS_LEVEL;
-        let base = if has_blocks { self.stage_base(id, staging).await? } else { None };
+        let base = self.stage_base(id, staging).await?;
         let packing = Packing { id: id.clone(), base, staging: staging.clone() };
-        let work = move || {
-            if has_blocks {
-                return packing.pack_frozen(&frozen).map(AppState::Blocks);
-            }
-            let part = frozen.archive(&packing.staging, packing.id.part_name("state"))?;
-            Ok(AppState::Volume { part })
-        };
-        let mut job = Job::spawn(work);
+        let mut job = Job::spawn(move || packing.pack_frozen(&frozen).map(AppState::Blocks));
         if priority == Priority::Background {
             tokio::select! {
                 biased;

@@ -160,7 +160,7 @@ fn a_bad_file_is_refused_before_a_cluster_is_needed() {
     let good = fs::read(directory.join("good.decree")).unwrap();
     let changed = |index: usize| {
         let mut bytes = good.clone();
-        bytes[index] ^= 2;
+        bytes[index] ^= 1;
         bytes
     };
     let import = |file| ["import", "policy", "--kubeconfig=missing", "-f", file];

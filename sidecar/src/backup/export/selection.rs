@@ -12,7 +12,7 @@ use std::time::Duration;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
-use decree_wire::settings::{CLASSES_LEVEL, Settings};
+use decree_wire::settings::Settings;
 use tokio::time::Instant;
 
 use super::late_events;
@@ -258,13 +258,8 @@ impl Selection {
         }
         self.trailer.last = *position;
         self.trailer.time = self.trailer.time.max(*log_time);
-        match body {
-            Body::Control(Control::Settings(settings)) => self.adopt(settings),
-            // An older sidecar that imports the export would deliver it as an attribute.
-            Body::Command(command) if self.settings.level() < CLASSES_LEVEL => {
-                _ = command.take_proposing_class()
-            }
-            _ => {}
+        if let Body::Control(Control::Settings(settings)) = body {
+            self.adopt(settings);
         }
         Some(stored)
     }

@@ -35,7 +35,9 @@ fn settings(classes: &[&str], is_read_only: bool) -> Settings {
     let classes: Value = classes.iter().map(|name| (*name, class.clone())).collect();
     let engine = json!({"namespace": "n", "name": "e"});
     let dedup = Dedup::default();
-    let settings = json!({"engine": engine, "cluster": "c", "level": 10, "dedup": dedup, "classes": classes});
+    let level = decree_wire::PROTOCOL_LEVEL;
+    let settings =
+        json!({"engine": engine, "cluster": "c", "level": level, "dedup": dedup, "classes": classes});
     serde_json::from_value(settings).unwrap()
 }
 
@@ -170,7 +172,6 @@ async fn an_export_waits_for_a_stream_and_takes_only_its_own_commands_pieces_fro
 async fn a_recording_class_holds_back_its_own_commands_but_not_those_that_it_filters() {
     let engine = Engine::new(&["a"]).await;
     let mut filtered = settings(&["a"], false);
-    filtered.level = Some(14);
     filtered.classes.get_mut("a").unwrap().extensions.receive = Some(Default::default());
     engine.configure(filtered).await;
     engine.command().await;
@@ -285,7 +286,6 @@ async fn an_export_includes_a_command_that_finished_early_while_an_earlier_one_i
 async fn an_export_counts_an_event_once_and_waits_for_its_calls_even_in_a_read_only_log() {
     let engine = Engine::new(&["a", "b"]).await;
     let mut subscribed = settings(&["a", "b"], true);
-    subscribed.level = Some(decree_wire::PROTOCOL_LEVEL);
     subscribed.classes.get_mut("a").unwrap().extensions.subscriptions =
         serde_json::from_value(json!({"learn": {"class": "b"}, "pay": {}})).unwrap();
     let since = engine.log.head().await.unwrap();
@@ -306,7 +306,6 @@ async fn an_export_waits_for_a_handler_and_keeps_an_acknowledged_command_whose_h
     for class in ["a", "b"] {
         let engine = Engine::new(&["a"]).await;
         let mut hooked = settings(&[class], false);
-        hooked.level = Some(21);
         let hook = serde_json::from_value(json!({"generator": 6, "key": "a".repeat(64)})).unwrap();
         hooked.classes.get_mut(class).unwrap().extensions.deterministic = hook;
         engine.configure(hooked).await;

@@ -10,9 +10,9 @@ use super::packaging::Packaging;
 use crate::backup::error::Error;
 
 pub(crate) const MAGIC: &[u8; 14] = b"decree export\n";
-pub(crate) const FORMAT: u32 = 1;
-/// The version of an export with a snapshot of blocks. Its frames and their checksums are those of [`FORMAT`].
-pub(crate) const BLOCKS_FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 2;
+/// It differs only in that its snapshots have no blocks. The checksums of every format start from this number.
+const OLDEST_FORMAT: u32 = 1;
 /// A frame must fit in one record of any backend.
 pub(crate) const MAX_PAYLOAD: usize = 512 << 10;
 const PREFIX_BYTES: usize = 5;
@@ -55,7 +55,7 @@ pub(crate) struct Chain([u8; CHECKSUM_BYTES]);
 
 impl Chain {
     pub(crate) fn new() -> Self {
-        Self::hash(MAGIC, &FORMAT.to_be_bytes())
+        Self::hash(MAGIC, &OLDEST_FORMAT.to_be_bytes())
     }
 
     fn after(self, content: &[u8]) -> Self {
@@ -122,9 +122,9 @@ impl<R: Read> FrameReader<R> {
         let mut format = [0; 4];
         reader.fill(&mut format)?;
         match u32::from_be_bytes(format) {
-            FORMAT | BLOCKS_FORMAT => Ok(reader),
+            OLDEST_FORMAT..=FORMAT => Ok(reader),
             format => Err(Error::Invalid(format!(
-                "the export has format {format}, but this version of Decree reads only up to format {BLOCKS_FORMAT}; upgrade Decree"
+                "the export has format {format}, but this version of Decree reads only up to format {FORMAT}; upgrade Decree"
             ))),
         }
     }

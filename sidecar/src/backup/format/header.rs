@@ -82,10 +82,10 @@ pub(crate) struct Trailer {
     pub(crate) commands: u64,
     /// Whether the engine was read-only there.
     pub(crate) read_only: bool,
-    /// See `Summary::unfinished`. Only from protocol level 11.
+    /// See `Summary::unfinished`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfinished: Option<Position>,
-    /// See `Summary::omitted_refusals`. Only from protocol level 20.
+    /// See `Summary::omitted_refusals`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) omitted_refusals: Option<NonZeroUsize>,
 }
@@ -99,6 +99,7 @@ pub(crate) enum PartKind {
     Window,
     /// The body for the `load` endpoint or a pack of blocks, with its length.
     Body(u64),
+    /// A tar archive of a volume.
     Files,
     /// The index of a volume's blocks.
     Index,

@@ -7,8 +7,8 @@ use decree_wire::position::Position;
 use serde::Serialize;
 
 use super::entry;
-use super::frame::{BLOCKS_FORMAT, Chain, FORMAT, Kind, MAGIC, MAX_PAYLOAD};
-use super::header::{Header, PartKind, Section, Trailer};
+use super::frame::{Chain, FORMAT, Kind, MAGIC, MAX_PAYLOAD};
+use super::header::{Header, Section, Trailer};
 use crate::backup::error::Error;
 use crate::log::StoredEntry;
 use crate::snapshot::hashed_file::CHUNK_BYTES;
@@ -29,9 +29,7 @@ pub(crate) struct Writer<W> {
 
 impl<W: Write> Writer<W> {
     pub(crate) fn new(mut out: W, header: &Header) -> Result<Self, Error> {
-        let has_blocks = header.parts().iter().any(|(_, kind)| *kind == PartKind::Index);
-        let format = if has_blocks { BLOCKS_FORMAT } else { FORMAT };
-        out.write_all(&[&MAGIC[..], &format.to_be_bytes()].concat())?;
+        out.write_all(&[&MAGIC[..], &FORMAT.to_be_bytes()].concat())?;
         let snapshots = header.snapshots().iter().map(|manifest| manifest.id.position).collect();
         let mut writer = Self { out, chain: Chain::new(), data: Vec::new(), snapshots };
         writer.json(Kind::Header, header)?;

@@ -26,11 +26,15 @@ fn engine() -> EngineName {
 
 /// Each letter names a class.
 fn settings(classes: &str) -> NewEntry {
+    settings_at(decree_wire::PROTOCOL_LEVEL, classes)
+}
+
+fn settings_at(level: u32, classes: &str) -> NewEntry {
     NewEntry::Control(Control::Settings(Settings {
         engine: engine(),
         cluster: "c".into(),
         version: None,
-        level: Some(decree_wire::PROTOCOL_LEVEL),
+        level: Some(level),
         totals: None,
         events: None,
         dedup: Dedup::default(),

@@ -27,11 +27,6 @@ fn is_stream(encoded: &[u8]) -> bool {
     encoded.first() == Some(&STREAM_VERSION)
 }
 
-/// Whether sidecars below protocol level 22 cannot decode an encoded response.
-pub(crate) fn is_stream_or_large(encoded: &[u8]) -> bool {
-    is_stream(encoded) || decoded_size(encoded) > OLD_MAX_RESPONSE_BYTES + HEADER_ROOM
-}
-
 /// The size that an encoded response declares for itself, or 0.
 pub(crate) fn decoded_size(encoded: &[u8]) -> usize {
     let frame = &encoded[usize::from(is_stream(encoded))..];
@@ -236,11 +231,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_response_beyond_the_old_limit_needs_the_new_level() {
-        for (size, is_large) in [(OLD_MAX_RESPONSE_BYTES, false), (MAX_RESPONSE_BYTES, true)] {
+    fn a_response_of_the_largest_size_round_trips() {
+        for size in [OLD_MAX_RESPONSE_BYTES, MAX_RESPONSE_BYTES] {
             let response = RecordedResponse::whole(200, vec![], vec![1; size].into());
             let encoded = response.encode(&BufferPool::default());
-            assert_eq!(is_stream_or_large(&encoded), is_large);
             assert!(RecordedResponse::decode(&encoded, &BufferPool::default()) == Some(response));
         }
     }

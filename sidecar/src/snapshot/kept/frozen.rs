@@ -1,8 +1,7 @@
 //! The kept copy at one position, for those who hash and compress it.
 
-use std::fs::{File, Permissions};
-use std::io::{self, Seek};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +12,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::mirror::{Copied, Mirror};
 use super::pin::{Pin, Pinning};
-use crate::snapshot::part::{Part, PartWriter};
-use crate::snapshot::staging::Staging;
-use crate::snapshot::volume::archive::ArchiveWriter;
-use crate::snapshot::volume::content::{BlockReader, Fingerprints};
+use crate::snapshot::volume::content::Fingerprints;
 use crate::snapshot::volume::entry::Kind;
 use crate::snapshot::volume::walk::Visitor;
 use crate::util::background;
@@ -153,28 +149,5 @@ impl Frozen {
             self.discard();
         }
         read
-    }
-
-    /// Writes the files into a new part, as a tar archive.
-    pub(in crate::snapshot) fn archive(&self, staging: &Staging, name: String) -> io::Result<Part> {
-        let mut out = PartWriter::create(staging, name)?;
-        let mut archive = ArchiveWriter::new(&mut out);
-        let mut reader = BlockReader::new();
-        self.read(&mut |entry, mut file| {
-            let fingerprint = reader.fingerprint(entry, file.as_ref())?;
-            // The `tar` crate keeps holes only if it takes the metadata from the file.
-            if let Some(file) = &mut file {
-                file.rewind()?;
-                file.set_permissions(entry.permissions())?;
-                rustix::fs::futimens(&*file, &entry.times())?;
-            }
-            archive.add(entry, file.as_mut())?;
-            if let Some(file) = file {
-                file.set_permissions(Permissions::from_mode(0o600))?;
-            }
-            Ok(fingerprint)
-        })?;
-        archive.finish()?;
-        out.finish()
     }
 }

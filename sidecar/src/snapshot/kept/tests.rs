@@ -5,9 +5,13 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use futures::FutureExt;
 use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::snapshot::part::PartReader;
+use crate::snapshot::blocks::pack::Packing;
+use crate::snapshot::blocks::restore::restore;
+use crate::snapshot::manifest::tests::manifest;
+use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::volume::fixture::{noise, overwrite};
 
 struct Pod {
@@ -93,15 +97,17 @@ async fn the_copy_gives_way_to_other_files_and_returns_with_the_space() {
 async fn a_damaged_copy_enters_no_snapshot_and_is_replaced() {
     let pod = Pod::new();
     let staging = pod.kept.area.create().unwrap();
+    let packing = Packing { id: manifest("a", 1).id, base: None, staging: staging.clone() };
     pod.capture().await.unwrap();
     overwrite(&pod.kept.root.join("data"), 5000, b"damage");
-    let error = pod.capture().await.unwrap().archive(&staging, "state".into()).unwrap_err();
+    let error = packing.pack_frozen(&pod.capture().await.unwrap()).unwrap_err();
     assert!(error.to_string().contains("data is damaged"), "{error}");
 
     fs::set_permissions(&pod.file, Permissions::from_mode(0o440)).unwrap();
-    let part = pod.capture().await.unwrap().archive(&staging, "state".into()).unwrap();
+    let blocks = packing.pack_frozen(&pod.capture().await.unwrap()).unwrap();
     let target = TempDir::new().unwrap();
-    tar::Archive::new(PartReader::open(&staging, &part).unwrap()).unpack(target.path()).unwrap();
+    let mut fetch = |part: &Part| Ok(PartReader::open(&staging, part)?);
+    restore(target.path(), &blocks, &staging, &mut fetch, &CancellationToken::new()).unwrap();
     let [restored, original] = [target.path().join("data"), pod.file].map(|path| {
         let metadata = path.metadata().unwrap();
         (metadata.mode(), metadata.mtime(), fs::read(path).unwrap())

@@ -122,7 +122,11 @@ impl Agent {
             vote: Vote(String::new()),
             skips: Default::default(),
             staging,
-            state: CapturedState::Copied(AppState::Volume { part: out.finish().unwrap() }),
+            state: CapturedState::Copied(AppState::Http {
+                part: out.finish().unwrap(),
+                content_type: None,
+                length: content.len() as u64,
+            }),
             export: Box::new(Replica::default()),
         };
         assert_eq!(self.snapshots.publish(Arc::new(capture), None).await, Ok(Published::Stored));
@@ -245,7 +249,6 @@ async fn unsent_events_bound_every_trim_and_do_not_hide_the_oldest_snapshot() {
     let snapshots = &agent.snapshots;
     let classes = ["a".to_owned()];
     let catalog = snapshots.catalog().unwrap();
-    assert!(catalog.snapshots[0].encode().unwrap().starts_with(br#"{"format":2,"#));
     assert_eq!([1, 2].map(|copies| trim_bound(&classes, catalog.snapshots.iter(), copies)), [unsent_from; 2]);
     assert_eq!(Retention::from_millis(0).bound(&classes, &catalog.trusted(), i64::MAX), Position(4));
 

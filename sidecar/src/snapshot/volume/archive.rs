@@ -1,42 +1,22 @@
-//! Copies a volume's files into a tar stream and back. Sparse files stay sparse.
+//! Reads a volume's files from a tar archive, which snapshots and exports of earlier releases hold instead of blocks.
 
 use std::cell::Cell;
-use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
-use tar::{Archive, Builder, EntryType, Header};
-use xxhash_rust::xxh3::Xxh3;
+use tar::{Archive, EntryType};
 
-use super::entry::{Entry, Kind, as_path};
 use super::folder::MARKER;
-use super::walk::read_twice;
-use crate::snapshot::ignored::Ignored;
-use crate::util::background;
 
 /// Limit on the names and the sparse map of one file.
 const MAX_HEADER_BYTES: u64 = 16 << 20;
-
-/// Writes the archive, then reads the files again. Returns a path that changed in the meantime.
-pub(super) fn write(root: &Path, excluded: &Ignored, out: impl Write) -> io::Result<Option<PathBuf>> {
-    let mut first = ArchiveWriter::new(out);
-    let mut second = ArchiveWriter::new(io::sink());
-    let changed = read_twice(
-        root,
-        excluded,
-        &mut |entry, mut file| first.add(entry, file.as_mut()),
-        &mut |entry, mut file| second.add(entry, file.as_mut()),
-    )?;
-    first.finish()?;
-    Ok(changed)
-}
 
 /// Extracts an archive into an emptied volume. The `tar` crate refuses entries that would end up outside it.
 pub(super) fn extract(from: impl Read, root: &Path) -> io::Result<()> {
     Archive::new(from).unpack(root)
 }
 
-/// Checks that an archive from elsewhere holds only what [`write`] could have put in it, and nothing outside the volume.
+/// Checks that an archive from elsewhere holds only files, directories and symbolic links, all inside the volume.
 pub(crate) fn check(from: impl Read) -> io::Result<()> {
     let invalid = |why: String| io::Error::new(ErrorKind::InvalidData, why);
     let budget = Cell::new(MAX_HEADER_BYTES);
@@ -81,114 +61,13 @@ impl<R: Read> Read for Budgeted<'_, R> {
     }
 }
 
-/// Stores a hard link as a separate file, times in whole seconds, and no extended attributes.
-pub(crate) struct ArchiveWriter<W: Write>(Builder<Hashing<W>>);
-
-impl<W: Write> ArchiveWriter<W> {
-    pub(crate) fn new(out: W) -> Self {
-        Self(Builder::new(Hashing(out, Box::default())))
-    }
-
-    /// Returns the hash of what it wrote for a file, or else 0.
-    pub(crate) fn add(&mut self, entry: &Entry, file: Option<&mut File>) -> io::Result<u128> {
-        if let Some(file) = file {
-            self.0.get_mut().1.reset();
-            self.0.append_file(entry.path(), file)?;
-            return Ok(self.0.get_ref().1.digest128());
-        }
-        let mut header = Header::new_gnu();
-        header.set_size(0);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mode(entry.mode);
-        header.set_mtime(entry.seconds.max(0).unsigned_abs());
-        if let Kind::Symlink { target } = &entry.kind {
-            header.set_entry_type(EntryType::Symlink);
-            self.0.append_link(&mut header, entry.path(), as_path(target))?;
-        } else {
-            header.set_entry_type(EntryType::Directory);
-            self.0.append_data(&mut header, entry.path(), io::empty())?;
-        }
-        Ok(0)
-    }
-
-    pub(crate) fn finish(mut self) -> io::Result<()> {
-        self.0.finish()
-    }
-}
-
-struct Hashing<W>(W, Box<Xxh3>);
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        background::checkpoint()?;
-        self.0.write_all(bytes)?;
-        self.1.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
+
+    use tar::{Builder, Header};
 
     use super::*;
-
-    #[test]
-    fn holes_modes_and_links_survive_and_nothing_outside_is_read() {
-        let [from, to, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        fs::write(outside.path().join("key"), "private").unwrap();
-        symlink(outside.path(), from.path().join("link")).unwrap();
-        fs::create_dir_all(from.path().join("a/empty")).unwrap();
-        fs::write(from.path().join(MARKER), "marker").unwrap();
-        let sparse = File::create(from.path().join("a/sparse")).unwrap();
-        sparse.set_len(2 << 30).unwrap();
-        sparse.write_all_at(b"data", 1 << 30).unwrap();
-        sparse.set_permissions(fs::Permissions::from_mode(0o640)).unwrap();
-
-        let mut archive = Vec::new();
-        assert_eq!(write(from.path(), &Ignored::default(), &mut archive).unwrap(), None);
-        assert!(archive.len() < 1 << 20 && !archive.windows(7).any(|bytes| bytes == b"private"));
-        extract(&archive[..], to.path()).unwrap();
-
-        let restored = File::open(to.path().join("a/sparse")).unwrap();
-        let mut data = [0; 4];
-        restored.read_exact_at(&mut data, 1 << 30).unwrap();
-        let metadata = restored.metadata().unwrap();
-        assert_eq!((&data, metadata.len(), metadata.mode() & 0o777), (b"data", 2 << 30, 0o640));
-        assert!(metadata.blocks() * 512 < 1 << 20);
-        assert_eq!(fs::read_link(to.path().join("link")).unwrap(), outside.path());
-        assert!(to.path().join("a/empty").is_dir() && !to.path().join(MARKER).exists());
-    }
-
-    #[test]
-    fn a_change_during_the_copy_is_detected_without_a_new_size_or_time() {
-        /// Changes the file once its old content has been archived.
-        struct Changing(File);
-        impl Write for Changing {
-            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-                if bytes.starts_with(b"old") {
-                    let modified = self.0.metadata()?.modified()?;
-                    self.0.write_all_at(b"new", 0)?;
-                    self.0.set_modified(modified)?;
-                }
-                Ok(bytes.len())
-            }
-            fn flush(&mut self) -> io::Result<()> {
-                Ok(())
-            }
-        }
-        let root = tempfile::tempdir().unwrap();
-        let mut file = File::create(root.path().join("file")).unwrap();
-        file.write_all(b"old").unwrap();
-        assert_eq!(write(root.path(), &Ignored::default(), Changing(file)).unwrap(), Some("file".into()));
-        assert_eq!(write(root.path(), &Ignored::default(), io::sink()).unwrap(), None);
-    }
 
     #[test]
     fn an_archive_cannot_write_through_a_link() {

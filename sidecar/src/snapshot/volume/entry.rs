@@ -68,7 +68,7 @@ impl Entry {
     }
 
     /// The mode, without the bits that would let a file run as another user.
-    pub(crate) fn permissions(&self) -> Permissions {
+    fn permissions(&self) -> Permissions {
         let mask = if self.kind == Kind::Directory { 0o3777 } else { 0o777 };
         Permissions::from_mode(self.mode & mask)
     }

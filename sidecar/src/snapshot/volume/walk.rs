@@ -167,6 +167,8 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::snapshot::volume::content::BlockReader;
+    use crate::snapshot::volume::fixture::overwrite;
 
     #[test]
     fn a_databases_log_is_excluded_only_together_with_it() {
@@ -182,6 +184,23 @@ mod tests {
         };
         walk(root.path(), &excluded, &mut list).unwrap();
         assert_eq!(paths, ["app.db", "app.db-wal"]);
+    }
+
+    #[test]
+    fn a_change_between_the_reads_is_detected_without_a_new_size_or_time() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("file");
+        fs::write(&path, "old").unwrap();
+        let read = |entry: &Entry, file: Option<File>| BlockReader::new().fingerprint(entry, file.as_ref());
+        let mut read_and_change = |entry: &Entry, file| {
+            let fingerprint = read(entry, file);
+            overwrite(&path, 0, b"new");
+            fingerprint
+        };
+        for expected in [Some("file".into()), None] {
+            let changed = read_twice(root.path(), &Ignored::default(), &mut read_and_change, &mut { read });
+            assert_eq!(changed.unwrap(), expected);
+        }
     }
 
     #[test]

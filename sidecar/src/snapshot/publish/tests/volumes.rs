@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicUsize;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_wire::settings::BLOCKS_LEVEL;
 use parking_lot::Mutex;
 
 use super::*;
@@ -93,7 +92,6 @@ struct Class {
     agent: Agent,
     bucket: Arc<Bucket>,
     volume: TempDir,
-    level: u32,
 }
 
 impl Class {
@@ -109,7 +107,7 @@ impl Class {
             archived: Mutex::default(),
         });
         agent.snapshots = join(&agent, Snapshots::in_bucket(bucket.clone()), agent.folder.path(), None);
-        Self { agent, bucket, volume: TempDir::new().unwrap(), level: BLOCKS_LEVEL }
+        Self { agent, bucket, volume: TempDir::new().unwrap() }
     }
 
     async fn try_save(&self, position: u64, origin_of: Option<Position>) -> Result<Manifest, Error> {
@@ -124,7 +122,7 @@ impl Class {
             vote: Vote(String::new()),
             skips: Default::default(),
             staging: snapshots.staging()?.create()?,
-            state: CapturedState::frozen(frozen.unwrap(), self.level),
+            state: CapturedState::frozen(frozen.unwrap()),
             export: Box::new(Replica::default()),
         };
         assert_eq!(Box::pin(snapshots.publish(Arc::new(capture), None)).await?, Published::Stored);
@@ -188,16 +186,6 @@ async fn an_origin_builds_on_its_source_and_the_next_snapshot_on_neither() {
     assert!(origin != source && largest_part(&origin) == largest_part(&source));
     assert_eq!(largest_part(&class.save(4).await), largest_part(&first));
     assert_eq!(restore_all(&class.agent.snapshots).await, [4, 2, 2, 1]);
-}
-
-#[tokio::test]
-async fn the_format_follows_the_logs_level_and_both_restore() {
-    let mut class = Class::new().await;
-    class.level -= 1;
-    assert!(class.save(1).await.encode().unwrap().starts_with(br#"{"format":1,"#));
-    class.level += 1;
-    assert!(class.save(2).await.encode().unwrap().starts_with(br#"{"format":5,"#));
-    assert_eq!(restore_all(&class.agent.snapshots).await, [2, 1]);
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use decree_wire::identity::Peer;
 use decree_wire::rollout::REVISION_VARIABLE;
 use decree_wire::settings::{BLOCKS_LEVEL, INDEXES_LEVEL, RESYNC_LEVEL};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use super::{NEW, prepare};
@@ -142,6 +143,34 @@ impl Pods {
         })
     }
 
+    /// Takes a snapshot, kills the pods, and replaces its blocks with a tar archive, as earlier releases stored it.
+    fn store_archive(&mut self) {
+        let position = until_some("a snapshot is requested", || {
+            self.members.all[0].call("POST", "/v1/snapshots", "").json()["position"].as_u64()
+        });
+        until("every member has the snapshot", || (0..3).all(|n| self.kept(n).pop() >= Some(position)));
+        self.members.kill();
+        let mut archive = tar::Builder::new(Vec::new());
+        for name in self.expected.keys() {
+            archive.append_path_with_name(self.volume(0).join(name), name).unwrap();
+        }
+        let state = zstd::encode_all(&archive.into_inner().unwrap()[..], 1).unwrap();
+        for member in &self.members.all {
+            let store = member.state().join("snapshots");
+            let paths = fs::read_dir(store.join("a")).unwrap().map(|file| file.unwrap().path());
+            let newest =
+                paths.filter(|path| path.extension().is_some_and(|end| end == "manifest")).max().unwrap();
+            let text = fs::read_to_string(&newest).unwrap();
+            let mut manifest: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+            let name = manifest["content"]["values"]["name"].as_str().unwrap().replace(".values-", ".state-");
+            let part = json!({"name": name, "bytes": state.len(), "sha256": format!("{:x}", Sha256::digest(&state))});
+            manifest["format"] = 1.into();
+            manifest["content"]["state"] = json!({"volume": {"part": part}});
+            fs::write(store.join(name), &state).unwrap();
+            fs::write(newest, format!("{manifest}\n{:x}\n", Sha256::digest(manifest.to_string()))).unwrap();
+        }
+    }
+
     /// The bytes that the last restore wrote.
     fn rewritten(&self, n: usize) -> u64 {
         self.logged(n, "restored a snapshot")["written_bytes"].as_u64().unwrap()
@@ -242,10 +271,33 @@ fn a_release_that_is_undone_in_its_prefetch_and_then_in_its_pause_leaves_nothing
 }
 
 #[test]
+fn a_log_below_level_21_is_stored_and_prefetched_as_blocks() {
+    let mut pods = Pods::start(20, None);
+    pods.release(2, TIMEOUT_MS);
+    pods.add_standby();
+    pods.finish_handover();
+    assert!((1..1000).contains(&pods.rewritten(NEW)));
+    for n in 0..NEW {
+        pods.replace_pod(n, "new");
+        pods.start_application(n);
+    }
+    pods.until_equal();
+    assert!((0..3).all(|n| !pods.has_trouble(n, "StateChanged")));
+}
+
+#[test]
 fn an_archive_is_not_prefetched_and_replaces_what_the_claim_holds() {
-    let mut pods = Pods::start(RESYNC_LEVEL, None);
-    pods.replace_pod(NEW, "new");
-    fs::write(pods.volume(NEW).join("stray"), "x").unwrap();
+    let mut pods = Pods::start(20, None);
+    pods.store_archive();
+    fs::write(pods.volume(0).join("stray"), "x").unwrap();
+    for (n, revision) in ["old", "old", "new"].into_iter().enumerate() {
+        pods.replace_pod(n, revision);
+    }
+    for n in 0..NEW {
+        pods.start_application(n);
+    }
+    assert!(pods.logged(0, "restored a snapshot")["written_bytes"].is_null());
+    assert!(!pods.volume(0).join("stray").exists());
     pods.release(2, TIMEOUT_MS);
     pods.finish_handover();
     assert!(!pods.members.all[NEW].output().contains("prefetch"));
