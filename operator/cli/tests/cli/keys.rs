@@ -53,6 +53,23 @@ fn two_consecutive_requests_reveal_a_shared_counter() {
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
+fn the_key_is_named_if_an_ordinary_copy_has_reversed_the_commands_too() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut session =
+        start(directory.path(), &["--replicate=POST /threads", KEY, "python3", THREADS, "shared", "agent-1"]);
+    // The other copies respond to the first request only after the second.
+    let agents = std::fs::read(directory.path().join("state/agents.json")).unwrap();
+    let agents: Value = serde_json::from_slice(&agents).unwrap();
+    session.url = format!("http://{}", agents[0]["proxy"].as_str().unwrap());
+    post(&session, "ab");
+    wait_output(&session, WRONG_KEY);
+    let output = session.output();
+    assert!(output.contains("/number: 1 | 2 | 2") && !output.contains("--deterministic"), "{output}");
+    assert_names_both_commands(&output);
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
 fn names_in_another_script_overlap_in_dev_and_in_a_replay() {
     let directory = tempfile::tempdir().unwrap();
     let session = dev(directory.path(), &[KEY], "shared");

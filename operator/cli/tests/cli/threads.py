@@ -1,11 +1,18 @@
-"""Counts the requests to /threads/ID. With the argument "shared", all threads use one counter."""
+"""Counts the requests to /threads/ID. With the argument "shared", all threads use one counter.
+
+With a second argument, the copy of that name counts /threads/a only after another request.
+"""
 import json
 import os
 import sys
+import threading
 from collections import Counter
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 counts: Counter[str] = Counter()
+has_counted = threading.Event()
+is_delayed = len(sys.argv) > 2 and sys.argv[2] in Path(os.environ["DECREE_DIR"]).parts
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -25,8 +32,12 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", "0")))
         counter = "all" if sys.argv[1] == "shared" else self.path
+        if is_delayed and self.path == "/threads/a":
+            has_counted.wait()
         counts[counter] += 1
-        self.respond({"number": counts[counter]})
+        number = counts[counter]
+        has_counted.set()
+        self.respond({"number": number})
 
     def log_message(self, format: str, *args: object) -> None:
         pass

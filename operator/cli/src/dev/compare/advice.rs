@@ -53,6 +53,15 @@ pub(super) enum Suspicion {
     Likely,
 }
 
+/// What is known about the order in which the copies applied commands with different keys.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Overlap {
+    /// The index of the values of the copy that applied such commands in reverse order.
+    pub(super) reordering: Option<usize>,
+    /// The differing command is one of them. Any other copy may then have applied them in either order too.
+    pub(super) has_overlapped: bool,
+}
+
 impl Hook {
     /// Takes into account which server sent `responses`. A Python or Node process may leave its port to native code.
     pub(super) fn for_server_of(self, responses: &[Response]) -> Self {
@@ -130,9 +139,9 @@ pub(super) fn name_cause(pattern: Pattern, hook: Hook, evidence: &Evidence) -> O
     }
 }
 
-/// How well the differences fit state that commands with different keys share. `reordering` is the index of the values
-/// of the copy that applied such commands in reverse order.
-pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>, hook: Hook) -> Suspicion {
+/// How well the differences fit state that commands with different keys share.
+pub(super) fn suspect_key(differences: &[Difference], overlap: Overlap, hook: Hook) -> Suspicion {
+    let Overlap { reordering, has_overlapped } = overlap;
     let others: Vec<_> = differences.iter().filter(|found| !is_duration(found)).collect();
     let plain: Vec<_> = others.iter().filter(|found| !looks_generated(found)).collect();
     let is_only_outlier = |found: &Difference| {
@@ -142,14 +151,19 @@ pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>,
     let fits_reordering = plain.iter().all(|found| is_only_outlier(found));
     match Pattern::of(&others) {
         // A race or a processor has the same effect, but in any copy.
-        Pattern::Reordered | Pattern::Rounding if others.iter().all(|found| is_only_outlier(found)) => {
+        Pattern::Reordered | Pattern::Rounding
+            if has_overlapped || others.iter().all(|found| is_only_outlier(found)) =>
+        {
             Suspicion::Possible
         }
         Pattern::Reordered | Pattern::Rounding | Pattern::ServerError => Suspicion::None,
         _ if plain.is_empty() => Suspicion::None,
         // With the hook, a command's generated values do not depend on its place in the order.
-        Pattern::Generated if matches!(hook, Hook::On) && fits_reordering => Suspicion::Possible,
+        Pattern::Generated if matches!(hook, Hook::On) && (has_overlapped || fits_reordering) => {
+            Suspicion::Possible
+        }
         Pattern::Generated if matches!(hook, Hook::On) => Suspicion::None,
+        Pattern::Other if has_overlapped => Suspicion::Likely,
         _ if fits_reordering => Suspicion::Likely,
         _ => Suspicion::Possible,
     }
@@ -213,6 +227,8 @@ mod tests {
     use super::*;
 
     const PYTHON: Hook = Hook::Off(Runtime::Python);
+    const EARLIER_SWAP: Overlap = Overlap { reordering: Some(2), has_overlapped: false };
+    const OVERLAPPED: Overlap = Overlap { has_overlapped: true, ..EARLIER_SWAP };
 
     fn field<const COPIES: usize>(pointer: &str, values: [&str; COPIES]) -> Difference {
         Difference { place: Place::Field(pointer.into()), values: values.map(Into::into).into() }
@@ -257,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_blamed_only_for_plain_values_that_differ_in_the_reordering_copy() {
+    fn an_earlier_swap_is_blamed_only_for_plain_values_that_differ_in_the_reordering_copy() {
         let times = ["1790000000", "1790000000", "1790000001"];
         let ids = ["0b9e6c1e", "0b9e6c1e", "7d1f0a44"];
         for (fields, expected) in [
@@ -272,7 +288,28 @@ mod tests {
         ] {
             let differences: Vec<_> =
                 fields.iter().map(|(pointer, values)| field(pointer, *values)).collect();
-            assert_eq!(suspect_key(&differences, Some(2), Hook::On), expected, "{fields:?}");
+            assert_eq!(suspect_key(&differences, EARLIER_SWAP, Hook::On), expected, "{fields:?}");
+        }
+    }
+
+    #[test]
+    fn the_key_of_commands_that_overlapped_is_suspected_whichever_copies_differ() {
+        let ids = ["0b9e6c1e", "7d1f0a44", "53f74c0b"];
+        for (fields, expected) in [
+            (&[("/n", ["1", "1", "2"])][..], Suspicion::Likely),
+            (&[("/n", ["1", "2", "2"])], Suspicion::Likely),
+            (&[("/n", ["2", "1", "2"])], Suspicion::Likely),
+            (&[("/n", ["1", "2", "3"])], Suspicion::Likely),
+            (&[("/0", ["a", "b", "b"]), ("/1", ["b", "a", "a"])], Suspicion::Possible),
+            (&[("/id", ids), ("/n", ["1", "2", "2"])], Suspicion::Possible),
+            (&[("/id", ids)], Suspicion::None),
+            (&[("/tookMs", ["1", "2", "2"])], Suspicion::None),
+        ] {
+            let differences: Vec<_> =
+                fields.iter().map(|(pointer, values)| field(pointer, *values)).collect();
+            for hook in [Hook::On, PYTHON] {
+                assert_eq!(suspect_key(&differences, OVERLAPPED, hook), expected, "{fields:?}");
+            }
         }
     }
 
@@ -280,7 +317,7 @@ mod tests {
     fn a_server_error_in_one_copy_is_not_blamed_on_the_key() {
         let failed =
             [Difference { place: Place::Status, values: ["200", "200", "500"].map(Into::into).into() }];
-        assert_eq!(suspect_key(&failed, Some(2), Hook::On), Suspicion::None);
+        assert_eq!(suspect_key(&failed, OVERLAPPED, Hook::On), Suspicion::None);
         assert!(advise(Source::Command, &failed, Hook::On).contains("Only some copies failed"));
     }
 

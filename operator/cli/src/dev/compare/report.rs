@@ -8,7 +8,7 @@ use std::rc::Rc;
 use decree_operator::model::reasons::Group;
 use decree_wire::hook::Runtime;
 
-use super::advice::{Hook, Source, Suspicion, advise, is_duration, name_cause, suspect_key};
+use super::advice::{Hook, Overlap, Source, Suspicion, advise, is_duration, name_cause, suspect_key};
 use super::cause::{Evidence, STABLE_GENERATOR, Trial, distinguishing_restore};
 use super::pattern::Pattern;
 use super::swap::{Swap, WRONG_KEY};
@@ -285,7 +285,8 @@ impl Reports {
         let swap =
             self.reordering.as_ref().and_then(|(name, file)| Some((name, Swap::find(file, *position)?)));
         let reordering = swap.as_ref().and_then(|(name, _)| names.iter().position(|other| other == name));
-        let suspicion = suspect_key(differences, reordering, self.hook);
+        let has_overlapped = swap.as_ref().is_some_and(|(_, swap)| swap.includes(*position));
+        let suspicion = suspect_key(differences, Overlap { reordering, has_overlapped }, self.hook);
         if suspicion == Suspicion::None {
             return false;
         }

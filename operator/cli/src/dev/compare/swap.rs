@@ -37,6 +37,11 @@ impl Swap {
         Self::of_command(&near.collect::<Vec<_>>(), position).or_else(|| Self::latest(read(file), position))
     }
 
+    /// Whether the command at `position` is one of the two.
+    pub(crate) fn includes(&self, position: u64) -> bool {
+        self.earlier.position == position || self.later.position == position
+    }
+
     /// Prefers a partner with a similar path, which probably ran the same code, and then the nearest.
     fn of_command(delivered: &[CommandOutcome], position: u64) -> Option<Self> {
         let index = delivered.iter().position(|command| command.position.0 == position)?;
@@ -131,6 +136,10 @@ mod tests {
         let pair = |at| Swap::find(file.path(), at).map(|swap| (swap.earlier.position, swap.later.position));
         assert_eq!([1, 2, 4, 5].map(pair), [None, Some((2, 4)), Some((2, 4)), Some((2, 3))]);
         assert!(!Swap::find(file.path(), 2).unwrap().to_string().contains("private"));
+        assert_eq!(
+            [2, 4, 5].map(|at| Swap::find(file.path(), at).unwrap().includes(at)),
+            [true, true, false]
+        );
         assert_eq!(count_overtaken(file.path()), 2);
     }
 }
