@@ -3,7 +3,7 @@
 use decree_crds::DecisionEngineSpec;
 use decree_sidecar::backup::Summary;
 use decree_wire::PROTOCOL_LEVEL;
-use decree_wire::hook::{GENERATOR, choose_generator};
+use decree_wire::hook::choose_generator;
 use serde_json::Value;
 
 use super::state::StateDir;
@@ -17,16 +17,13 @@ pub(super) fn inherit(spec: &mut DecisionEngineSpec, state: &StateDir, export: O
             .as_ref()
             .and_then(|last_spec| of_last_run(last_spec, &agent.class))
             .or_else(|| export?.generator(&agent.class))
-            .unwrap_or_else(|| state.saved.generator.map_or(GENERATOR, i32::unsigned_abs));
+            .unwrap_or(state.saved.generator);
         let named = hook.generator.map(i32::unsigned_abs);
         hook.generator = Some(choose_generator(named, Some(current), PROTOCOL_LEVEL).cast_signed());
     }
 }
 
-/// Earlier releases stored no generator for a class that had their default.
 fn of_last_run(spec: &Value, class: &str) -> Option<u32> {
     let agent = spec["agents"].as_array()?.iter().find(|agent| agent["class"] == class)?;
-    let hook = agent["app"]["deterministic"].as_object()?;
-    let stored = hook.get("generator").and_then(Value::as_u64);
-    Some(stored.and_then(|generator| u32::try_from(generator).ok()).unwrap_or(GENERATOR))
+    agent["app"]["deterministic"]["generator"].as_u64()?.try_into().ok()
 }

@@ -47,10 +47,10 @@ pub(super) fn open_state(
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
     generator::inherit(&mut spec.engine.spec, &state, imported);
     state.save_spec(&portable::spec(&spec.engine))?;
-    spec.compare_files(state.saved.has_web_defaults() || options.state_in_dir);
+    spec.compare_files(state.saved.defaults.compare_files || options.state_in_dir);
     let hook_warnings = hook::warnings(spec);
     spec.notices.extend(hook_warnings);
-    if state.saved.has_web_defaults() {
+    if state.saved.defaults.read_your_writes {
         spec.default_to_read_your_writes();
     }
     subscriptions::pause(spec, &state.saved);

@@ -31,14 +31,10 @@ use super::ports::Ports;
 use super::progress::Progress;
 use super::spec::LocalSpec;
 
-const FORMAT: u32 = 1;
-/// Adds [`Saved::was_alone`] and [`SavedImport::subscriptions_resumed`]. Format 2 adds [`Saved::classes`], and 3
-/// [`Saved::import`].
-const SUBSCRIPTIONS_FORMAT: u32 = 4;
-/// Adds [`Saved::unaffected`], without which a class may have no usable snapshot.
-const UNAFFECTED_FORMAT: u32 = 5;
-/// Adds no field, but has defaults that an earlier directory must opt in to. Format 6 adds [`Saved::generator`].
-const WEB_DEFAULTS_FORMAT: u32 = 7;
+mod migrate;
+#[cfg(test)]
+mod tests;
+
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
 /// Format 2 adds the origin of each agent's revision, and 3 the commands that finished out of order.
@@ -85,7 +81,7 @@ struct SavedShared {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Saved {
-    format: u32,
+    format: u64,
     /// Random. It serves as the namespace too, which keeps the run's Redis keys and S3 objects apart from those of
     /// a cluster with the same manifests.
     pub(super) id: String,
@@ -108,9 +104,19 @@ pub(super) struct Saved {
     pub(super) accepted_replay: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) import: Option<SavedImport>,
-    /// The generator of a class that has none in the log yet. A directory of an earlier format has generator 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) generator: Option<i32>,
+    /// The generator of a class that has none in the log yet.
+    pub(super) generator: u32,
+    pub(super) defaults: Defaults,
+}
+
+/// What a class does unless its manifest or a flag decides it. The first run on a log fixes these.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Defaults {
+    /// A class with a snapshot volume compares its files.
+    pub(super) compare_files: bool,
+    /// A class with `replicate` gives clients their own writes.
+    pub(super) read_your_writes: bool,
 }
 
 /// The export from which the log starts.
@@ -261,7 +267,7 @@ impl StateDir {
         if self.is_new {
             return None;
         }
-        serde_json::from_slice(&fs::read(self.root.join(SPEC)).ok()?).ok()
+        migrate::spec(&fs::read(self.root.join(SPEC)).ok()?)
     }
 
     /// Whether the log still lacks a part of its export.
@@ -295,7 +301,7 @@ impl Saved {
         let classes = several_classes(spec);
         let agents = spec.classes.iter().flat_map(|class| 0..class.agents);
         Ok(Self {
-            format: WEB_DEFAULTS_FORMAT,
+            format: migrate::FORMAT,
             id: format!("dev-{:08x}", uuid::Uuid::new_v4().as_fields().0),
             engine: spec.engine.metadata.name.clone().unwrap_or_default(),
             class: spec.classes.first().map(|class| class.name.clone()).unwrap_or_default(),
@@ -305,7 +311,8 @@ impl Saved {
             skipped: BTreeSet::new(),
             unaffected: BTreeMap::new(),
             accepted_replay: None,
-            generator: Some(DEFAULT_GENERATOR.cast_signed()),
+            generator: DEFAULT_GENERATOR,
+            defaults: Defaults { compare_files: true, read_your_writes: true },
             import: export.map(|export| SavedImport {
                 id: export.id.clone(),
                 first_position: export.first_position,
@@ -313,11 +320,6 @@ impl Saved {
                 subscriptions_resumed: false,
             }),
         })
-    }
-
-    /// Whether a class with a snapshot volume compares its files unasked.
-    pub(super) fn has_web_defaults(&self) -> bool {
-        self.format >= WEB_DEFAULTS_FORMAT
     }
 
     /// The name and class of each agent, in the order of `peer_ports`.
@@ -339,7 +341,6 @@ impl Saved {
         self.skipped.insert(position);
         if !unaffected.is_empty() {
             self.unaffected.insert(position, unaffected.to_vec());
-            self.format = self.format.max(UNAFFECTED_FORMAT);
         }
     }
 
@@ -371,7 +372,6 @@ impl Saved {
             if self.classes.is_empty() {
                 self.classes.insert(self.class.clone(), self.peer_ports.len().try_into()?);
                 self.was_alone = true;
-                self.format = self.format.max(SUBSCRIPTIONS_FORMAT);
             }
             ensure!(
                 !self.was_alone || class.name != "agent",
@@ -445,7 +445,6 @@ impl Saved {
             && let Some(import) = &mut self.import
         {
             import.subscriptions_resumed = true;
-            self.format = self.format.max(SUBSCRIPTIONS_FORMAT);
         }
         Ok(())
     }
@@ -471,8 +470,7 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         }
         bytes => bytes?,
     };
-    let is_known = |saved: &Saved| (FORMAT..=WEB_DEFAULTS_FORMAT).contains(&saved.format);
-    let saved = serde_json::from_slice(&bytes).ok().filter(is_known);
+    let saved = migrate::saved(&bytes).and_then(|saved| Saved::deserialize(saved).ok());
     let Some(saved) = saved else { bail!("its {SAVED} is not one that this version of decree wrote") };
     if !reset {
         return Ok(Some(saved));
