@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_tls::ProxyConnector;
-use decree_wire::settings::BASE_LEVEL;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -154,14 +153,6 @@ impl std::error::Error for Refusal {}
 /// The status code, if `error` is a response of the API server.
 pub(crate) fn refusal_code(error: &anyhow::Error) -> Option<u16> {
     error.downcast_ref::<Refusal>().map(|refusal| refusal.code)
-}
-
-/// The log's protocol level. The lowest if the status does not have it.
-pub(crate) fn protocol_level(engine: &DecisionEngine) -> u32 {
-    let Some(status) = &engine.status else { return BASE_LEVEL };
-    let of_group = status.log.as_ref().and_then(|log| log.settings.as_ref());
-    let of_topic = status.topic.as_ref().and_then(|topic| topic.settings.as_ref());
-    of_group.or(of_topic).and_then(|settings| u32::try_from(settings.level?).ok()).unwrap_or(BASE_LEVEL)
 }
 
 pub(crate) fn engine_conditions(engine: &DecisionEngine) -> &[Condition] {

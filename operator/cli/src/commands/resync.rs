@@ -3,7 +3,6 @@
 use anyhow::{Context, Result, bail, ensure};
 use decree_operator::model::resync::obstacle;
 use decree_wire::resync::Resync;
-use decree_wire::settings::RESYNC_LEVEL;
 use serde::Serialize;
 
 mod channel;
@@ -25,7 +24,7 @@ use progress::Attempt;
 /// needs a running engine, so it cannot read an export. See docs/how-to/find-divergence.md#resync.
 ///
 /// `-o json` prints the annotation's value as `request`, the `pods`, the `verifier`, every `contradicted`
-/// response, the resync's `position`, and `raisesLevelTo` if the log needs a higher protocol level.
+/// response, and the resync's `position`.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -62,22 +61,6 @@ struct Report {
     preview: Preview,
     /// Where the class took the state. `None` if it has not done so yet.
     position: Option<u64>,
-    /// The protocol level that the request gives the log, if that is higher than its current one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    raises_level_to: Option<u32>,
-}
-
-impl Report {
-    fn describe(&self) -> String {
-        let mut text = self.preview.describe();
-        if let Some(level) = self.raises_level_to {
-            text += &format!(
-                "\nThe request permanently raises the log to protocol level {level}, even if the resync fails. \
-                 You can then no longer roll Decree back to a release before 0.5.0.\n"
-            );
-        }
-        text
-    }
 }
 
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
@@ -97,17 +80,18 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     let request = request(&chosen.name, status, with_release)?;
     let preview = Box::pin(Preview::read(&engine, chosen, class, with_release)).await?;
     preview.check_verifier()?;
-    let raises_level_to = (declared.level < RESYNC_LEVEL).then_some(RESYNC_LEVEL);
-    let mut report = Report { request: request.to_string(), preview, position: None, raises_level_to };
+    let mut report = Report { request: request.to_string(), preview, position: None };
     if options.dry_run {
         let how = channel::describe(&source, &request);
-        options.output.print(&report, |report| format!("{}\nNothing was changed. {how}", report.describe()));
+        options
+            .output
+            .print(&report, |report| format!("{}\nNothing was changed. {how}", report.preview.describe()));
         return Ok(());
     }
 
     let consequence = format!(
         "{}\nIf the resync succeeds, the other pods of class {class} lose their state. This cannot be undone.",
-        report.describe()
+        report.preview.describe()
     );
     options.confirmation.prompt(&consequence, &format!("Keep the state of {}?", chosen.name))?;
     let attempt = Attempt { source: &source, name: &name, request: &request, wait: &options.wait };
@@ -150,9 +134,9 @@ fn request(pod: &str, status: &Status, with_release: bool) -> Result<Resync> {
     let mut request = Resync::default();
     request.pod = pod.to_owned();
     request.uid.clone_from(&status.uid);
-    request.instance = status.instance.with_context(|| {
-        format!("the application in {pod} is not running, or its sidecar is too old for a resync. Choose another pod.")
-    })?;
+    request.instance = status
+        .instance
+        .with_context(|| format!("the application in {pod} is not running. Choose another pod."))?;
     request.activation = status.rollout.as_ref().map_or(0, |report| report.active.number);
     request.with_release = with_release;
     Ok(request)

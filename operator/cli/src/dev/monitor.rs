@@ -7,7 +7,7 @@ use decree_crds::DecisionEngineSpec;
 use decree_operator::model::reasons::{self, Group, Trait};
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::rollout::Step;
-use decree_wire::settings::{SUBSCRIPTIONS_LEVEL, Settings};
+use decree_wire::settings::Settings;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -53,11 +53,8 @@ pub(super) async fn run(
         let mut statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
         // Before a halt is announced, so that the advised --skip finds it.
-        if settings.is_some_and(|settings| settings.level() >= SUBSCRIPTIONS_LEVEL) {
-            let searches =
-                agents.iter().zip(&mut statuses).map(|(agent, status)| wait_for_search(agent, status));
-            let _ = timeout(SEARCH_TIMEOUT, join_all(searches)).await;
-        }
+        let searches = agents.iter().zip(&mut statuses).map(|(agent, status)| wait_for_search(agent, status));
+        let _ = timeout(SEARCH_TIMEOUT, join_all(searches)).await;
         let mut progress = updated_progress(state, agents.iter().copied().zip(&statuses));
         find_unaffected_classes(&mut progress, classes, &statuses, settings).await;
         let _ =

@@ -5,11 +5,9 @@ use std::time::Duration;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::Agent as Class;
 use decree_wire::rollout::Rollout;
-use decree_wire::settings::BLOCKS_LEVEL;
 
 use super::finding::Finding;
 use crate::client::agents::Agent;
-use crate::client::cluster::protocol_level;
 use crate::client::sidecar::status::Snapshots;
 use crate::util::output::size;
 
@@ -31,7 +29,7 @@ pub(super) fn check(engine: &DecisionEngine, agents: &[Agent]) -> Vec<Finding> {
     let classes = &engine.spec.agents;
     let volume = classes.iter().find_map(|class| check_volume(engine, class, agents));
     let timeout = classes.iter().find_map(|class| check_timeout(class, agents));
-    let pause = classes.iter().find_map(|class| check_pause(engine, class, agents));
+    let pause = classes.iter().find_map(|class| check_pause(class, agents));
     volume.into_iter().chain(timeout).chain(pause).collect()
 }
 
@@ -42,7 +40,7 @@ fn check_volume(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Opt
     // Without the kept copy, the volume check opens a temporary copy of each database.
     let checked = if class.app.volume_check.is_some() { state_size(class, agents).unwrap_or(0) } else { 0 };
     let for_snapshots = needed.saturating_mul(MARGIN.into()).saturating_add(checked);
-    let files = if has_blocks(engine, class) { state_size(class, agents).unwrap_or(0) } else { 0 };
+    let files = if class.has_volume() { state_size(class, agents).unwrap_or(0) } else { 0 };
     let with_copy = needed.saturating_add(copy_space(files, volume));
     let subject = format!("The sidecar's volume in pod {pod} has {}", size(volume));
     let message = if for_snapshots > volume {
@@ -73,8 +71,7 @@ fn snapshot_space(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> O
     }
     let whole_copies = u64::from(settings.keep.unsigned_abs()) + 1;
     let space_of = |class: &Class| {
-        let copies =
-            if has_blocks(engine, class) { whole_copies.min(MAX_BLOCK_COPIES) } else { whole_copies };
+        let copies = if class.has_volume() { whole_copies.min(MAX_BLOCK_COPIES) } else { whole_copies };
         Some(compressed_size(class, agents)?.saturating_mul(copies))
     };
     engine.spec.agents.iter().filter_map(space_of).reduce(u64::saturating_add)
@@ -103,10 +100,10 @@ fn check_timeout(class: &Class, agents: &[Agent]) -> Option<Finding> {
     })
 }
 
-fn check_pause(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
+fn check_pause(class: &Class, agents: &[Agent]) -> Option<Finding> {
     let pause =
         Duration::from_millis(reports(class, agents).filter_map(|(_, report)| report.pause_ms).max()?);
-    if pause < LONG_PAUSE || !has_blocks(engine, class) {
+    if pause < LONG_PAUSE || !class.has_volume() {
         return None;
     }
     let fix = if class.pins_sqlite() {
@@ -139,10 +136,6 @@ fn compressed_size(class: &Class, agents: &[Agent]) -> Option<u64> {
     snapshots.max_by_key(|snapshot| snapshot.position).map(|newest| newest.bytes)
 }
 
-fn has_blocks(engine: &DecisionEngine, class: &Class) -> bool {
-    class.has_volume() && protocol_level(engine) >= BLOCKS_LEVEL
-}
-
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::Pod;
@@ -150,14 +143,13 @@ mod tests {
 
     use super::*;
 
-    /// Two classes with volumes, at this protocol level.
-    fn engine(level: u32, snapshots: &Value, rollout: &Value) -> DecisionEngine {
+    /// Two classes with volumes.
+    fn engine(snapshots: &Value, rollout: &Value) -> DecisionEngine {
         let source = json!({"volume": {"name": "data"}});
         let class =
             |name| json!({"class": name, "app": {"port": 80}, "snapshot": source, "rollout": rollout});
         let spec = json!({"snapshots": snapshots, "agents": [class("a"), class("b")]});
-        let log = json!({"incarnation": "one", "settings": {"position": 0, "hash": "", "level": level}});
-        from_value(json!({"metadata": {}, "spec": spec, "status": {"log": log}})).unwrap()
+        from_value(json!({"metadata": {}, "spec": spec})).unwrap()
     }
 
     /// An agent whose state does not compress. The sizes are in MiB.
@@ -176,19 +168,19 @@ mod tests {
 
     #[test]
     fn a_growing_state_is_reported_until_it_has_a_larger_volume_or_a_bucket() {
-        let local = engine(21, &json!({}), &Value::Null);
+        let local = engine(&json!({}), &Value::Null);
         assert_eq!(reasons(&local, &[agent("a", 100, 1024, 0)]), "");
         let grown = [agent("a", 150, 1024, 0)];
         assert_eq!(reasons(&local, &grown), "SidecarVolumeSmall");
         assert_eq!(reasons(&local, &[agent("a", 150, 2048, 0)]), "");
-        let with_bucket = engine(21, &json!({"s3": {"bucket": "b"}}), &Value::Null);
+        let with_bucket = engine(&json!({"s3": {"bucket": "b"}}), &Value::Null);
         assert_eq!(reasons(&with_bucket, &grown), "");
         assert_eq!(reasons(&with_bucket, &[agent("a", 600, 1024, 0)]), "SidecarVolumeSmall");
     }
 
     #[test]
     fn a_volume_without_room_for_the_kept_copy_is_reported() {
-        let with_bucket = engine(21, &json!({"s3": {"bucket": "b"}}), &Value::Null);
+        let with_bucket = engine(&json!({"s3": {"bucket": "b"}}), &Value::Null);
         let findings = check(&with_bucket, &[agent("a", 300, 1024, 0)]);
         assert!(findings[0].message.ends_with("pause commands for longer."), "{findings:?}");
         assert_eq!(reasons(&with_bucket, &[agent("a", 300, 2048, 0)]), "");
@@ -196,18 +188,19 @@ mod tests {
 
     #[test]
     fn the_volume_check_needs_room_for_the_uncompressed_state() {
-        let plain = engine(20, &json!({"s3": {"bucket": "b"}}), &Value::Null);
+        let plain = engine(&json!({"s3": {"bucket": "b"}}), &Value::Null);
         let mut checked = json!(plain);
         checked["spec"]["agents"][0]["app"]["volumeCheck"] = json!({});
         let checked = from_value(checked).unwrap();
-        assert_eq!(reasons(&plain, &[agent("a", 400, 1024, 0)]), "");
-        assert_eq!(reasons(&checked, &[agent("a", 400, 1024, 0)]), "SidecarVolumeSmall");
+        let message = |engine| check(engine, &[agent("a", 400, 1024, 0)]).remove(0).message;
+        assert!(message(&plain).ends_with("pause commands for longer."));
+        assert!(message(&checked).contains("snapshots can take"));
         assert_eq!(reasons(&checked, &[agent("a", 400, 2048, 0)]), "");
     }
 
     #[test]
     fn a_long_pause_is_reported_with_wal_mode_until_a_snapshot_is_quick() {
-        let engine = engine(21, &json!({}), &Value::Null);
+        let engine = engine(&json!({}), &Value::Null);
         let paused = |pause_ms: u64| {
             let status = from_value(json!({"class": "a", "snapshots": {"pauseMs": pause_ms}})).unwrap();
             check(&engine, &[Agent { status: Ok(status), ..agent("a", 0, 0, 0) }])
@@ -223,20 +216,22 @@ mod tests {
     #[test]
     fn a_member_needs_space_for_every_class() {
         let agents = [agent("a", 500, 10_240, 0), agent("b", 1, 1024, 0)];
-        let findings = check(&engine(21, &json!({}), &Value::Null), &agents);
+        let findings = check(&engine(&json!({}), &Value::Null), &agents);
         assert!(findings[0].message.contains("in pod b-0 "), "{findings:?}");
     }
 
     #[test]
-    fn kept_snapshots_share_their_blocks_from_level_21() {
-        let at =
-            |level| reasons(&engine(level, &json!({"keep": 20}), &Value::Null), &[agent("a", 50, 1024, 0)]);
-        assert_eq!([20, 21].map(at), ["SidecarVolumeSmall", ""]);
+    fn kept_snapshots_share_the_blocks_of_a_volume() {
+        let with_volume = engine(&json!({"keep": 20}), &Value::Null);
+        let mut with_commands = with_volume.clone();
+        with_commands.spec.agents[0].snapshot = None;
+        let found = [with_commands, with_volume].map(|engine| reasons(&engine, &[agent("a", 50, 1024, 0)]));
+        assert_eq!(found, ["SidecarVolumeSmall", ""]);
     }
 
     #[test]
     fn a_large_state_or_a_slow_save_is_reported_until_the_timeout_is_raised() {
-        let with = |rollout: Value| engine(21, &json!({}), &rollout);
+        let with = |rollout: Value| engine(&json!({}), &rollout);
         assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &[agent("a", 500, 10_240, 5000)]), "");
         for agents in [[agent("a", 1024, 1 << 20, 0)], [agent("a", 10, 1024, 70_000)]] {
             assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &agents), "RolloutTimeoutShort");

@@ -33,12 +33,7 @@ impl Connection {
     pub(crate) async fn export(mut self, request: &Request) -> Result<Download> {
         let head = http::Request::post("/v1/export").header(CONTENT_TYPE, "application/json");
         let response = timeout(IDLE_TIMEOUT, self.exchange(head, full(serde_json::to_vec(request)?))).await;
-        match response.map_err(|_| no_response(IDLE_TIMEOUT))? {
-            Err(error) if status_code(&error) == Some(404) => {
-                Err(error.context("its sidecar is too old to export; upgrade Decree and restart the pods"))
-            }
-            response => Ok(Download(response?.into_body())),
-        }
+        Ok(Download(response.map_err(|_| no_response(IDLE_TIMEOUT))??.into_body()))
     }
 
     /// Uploads an export once. Returns when all of it is in the log. Another attempt resumes an interrupted one.

@@ -17,13 +17,11 @@ pub(super) struct Declared {
     pub(super) agent: Agent,
     /// Another revision than the active one is wanted.
     pub(super) has_pending_release: bool,
-    /// The log's protocol level. The lowest if the status does not have it.
-    pub(super) level: u32,
 }
 
 #[cfg_attr(decree_quickstart, expect(unused_variables, clippy::unused_async))]
 pub(super) async fn declared(source: &Source, name: &EngineName, class: &str) -> Result<Declared> {
-    let (spec, has_pending_release, level) = match source {
+    let (spec, has_pending_release) = match source {
         #[cfg(not(decree_quickstart))]
         Source::Cluster(cluster) => {
             let engine = cluster.engine(&name.name).await?;
@@ -34,17 +32,15 @@ pub(super) async fn declared(source: &Source, name: &EngineName, class: &str) ->
                     && rollout.active.is_some()
                     && rollout.wanted != rollout.active
             });
-            let level = crate::client::cluster::protocol_level(&engine);
-            (engine.spec, is_pending, level)
+            (engine.spec, is_pending)
         }
-        Source::Dev(root) => (local_spec(root)?, false, decree_wire::PROTOCOL_LEVEL),
+        Source::Dev(root) => (local_spec(root)?, false),
         Source::Export(_) => bail!("an export has no running agents"),
     };
     let agent = spec.agents.into_iter().find(|agent| agent.class == class);
     Ok(Declared {
         agent: agent.with_context(|| format!("the engine has no class {class}"))?,
         has_pending_release,
-        level,
     })
 }
 
