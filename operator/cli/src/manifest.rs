@@ -26,6 +26,7 @@ mod read;
 #[cfg(not(decree_quickstart))]
 pub(crate) mod references;
 mod schema;
+pub(crate) mod stored_spec;
 mod wildcards;
 #[cfg(any(test, decree_quickstart))]
 mod without_cel;

@@ -12,6 +12,7 @@ use decree_wire::entry::Entry;
 use tokio::time::{Instant, sleep};
 
 use crate::client::sidecar::{Connection, status_code};
+use crate::manifest::stored_spec;
 use crate::util::input::Input;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -33,7 +34,10 @@ impl Export {
         let file = Input::new(path)?;
         let verify =
             || -> Result<Summary> { Ok(backup::inspect(BufReader::new(File::open(file.path())?), visit)?) };
-        let summary = verify().with_context(|| format!("cannot read {}", file.name))?;
+        let mut summary = verify().with_context(|| format!("cannot read {}", file.name))?;
+        if let Some(spec) = &mut summary.spec {
+            stored_spec::migrate(spec);
+        }
         Ok(Self { file, summary })
     }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use crate::client::sidecar::Connection;
 use crate::client::sidecar::backup::Download;
+use crate::manifest::stored_spec;
 use crate::util::input::read_json;
 
 /// An entry of `agents.json`.
@@ -23,6 +24,9 @@ struct Agent {
 pub(super) async fn export(root: &Path, mut request: Request, scratch: &Path, out: PipeWriter) -> Result<()> {
     ensure!(root.join("decree.json").is_file(), "{} is not a state directory of decree dev", root.display());
     request.spec = read_json(&root.join("spec.json"))?;
+    if let Some(spec) = &mut request.spec {
+        stored_spec::migrate(spec);
+    }
     // The lock tells whether `decree dev` runs. One that was killed leaves agents.json behind, and its ports may belong
     // to another engine by now.
     let lock = File::open(root)?;
