@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::control::Control;
+use decree_wire::entry::Body;
 use decree_wire::position::{EngineName, Position};
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
 use futures::{StreamExt, stream};
@@ -13,6 +14,7 @@ use super::{Import, State, Target};
 use crate::backup::error::{Error, blocking};
 use crate::backup::export::Export;
 use crate::backup::export::source::{Agents, Source};
+use crate::backup::format::frame::{Chain, FrameReader, Kind, MAGIC};
 use crate::backup::format::verify::verify;
 use crate::log::memory::MemoryLog;
 use crate::log::{Log, NewEntry};
@@ -72,13 +74,17 @@ async fn export(entries: &[NewEntry]) -> Vec<u8> {
 
 /// Imports `file` into a log that has `entries`. Lists the old and the new class of each imported record.
 async fn import(file: &[u8], entries: &[NewEntry]) -> Result<String, Error> {
+    import_into(file, log_of(entries).await).await
+}
+
+async fn import_into(file: &[u8], backend: Arc<dyn Log>) -> Result<String, Error> {
     let folder = tempfile::tempdir().unwrap();
     let area = StagingArea::new(folder.path(), None);
     let import = Import::new(Target {
         engine: engine(),
         agent: "pod".into(),
         class: String::new(),
-        backend: log_of(entries).await,
+        backend,
         starts_at_zero: true,
         snapshots: Snapshots::temporary(engine(), &folder.path().join("store"), &area),
         events: Default::default(),
@@ -133,4 +139,37 @@ async fn a_class_that_was_added_later_keeps_its_own_history() {
 async fn a_log_whose_commands_were_applied_takes_no_export() {
     let file = export(&[settings("a")]).await;
     assert_refused(&file, &[settings("a"), record("a")], "the commands of an earlier engine").await;
+}
+
+/// The export in format 1, as a sidecar with this protocol `level` wrote it.
+fn written_at(level: u32, file: &[u8]) -> Vec<u8> {
+    let mut frames = FrameReader::open(file).unwrap();
+    let mut header: serde_json::Value = frames.next().unwrap().json().unwrap();
+    header["content"]["history"]["level"] = level.into();
+    let mut chain = Chain::new();
+    let mut old = [&MAGIC[..], &[0, 0, 0, 1], &chain.seal(Kind::Header, header.to_string().as_bytes())].concat();
+    while let Ok(frame) = frames.next() {
+        old.extend(chain.seal(frame.kind, &frame.payload()));
+    }
+    old
+}
+
+#[tokio::test]
+async fn an_import_at_level_10_keeps_the_names_that_it_took_from_the_start_of_its_export() {
+    let [first, both, last] = ["a", "ab", "b"].map(|classes| settings_at(10, classes));
+    let file = written_at(10, &export(&[first, both, record("a"), record("b"), last]).await);
+    assert_refused(&file, &[settings_at(10, "x")], "the classes change within the export").await;
+    let log = log_of(&[settings("x")]).await;
+    assert_eq!(import_into(&file, Arc::clone(&log)).await.unwrap(), "a>a b>x");
+
+    // The same frames in a log at level 10, whose sidecars accepted them.
+    let mut entries = vec![settings_at(10, "x")];
+    for stored in log.read(Position(1)).await.unwrap().next(Duration::ZERO).await.unwrap().entries {
+        entries.push(match stored.entry.body {
+            Body::Command(command) => NewEntry::Command(command),
+            Body::Control(control) => NewEntry::Control(control),
+            Body::Void(why) => panic!("{why}"),
+        });
+    }
+    assert_eq!(import(&file, &entries).await.unwrap(), "a>x b>b");
 }
