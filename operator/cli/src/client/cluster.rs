@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use decree_crds::{ConsensusGroup, DecisionEngine, labels};
+use decree_crds::{ConsensusGroup, DecisionEngine};
 use decree_tls::ProxyConnector;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -175,19 +175,12 @@ pub(crate) fn incarnation(group: &ConsensusGroup) -> Option<&str> {
 
 /// The message in which the operator asks for approval. There is none while it can recover without loss.
 pub(crate) fn recovery_offer(group: &ConsensusGroup) -> Option<&str> {
-    if let Some(offer) = &group.status.as_ref()?.recovery_offer {
-        // A new genesis is written before the rest of the status.
-        if incarnation(group)? != offer.incarnation {
-            return None;
-        }
-        return message(group_conditions(group), &offer.condition);
+    let offer = group.status.as_ref()?.recovery_offer.as_ref()?;
+    // A new genesis is written before the rest of the status.
+    if incarnation(group)? != offer.incarnation {
+        return None;
     }
-    // Operators up to 0.5.0 do not write that field.
-    let command = format!("{}={} --overwrite", labels::RECOVER, incarnation(group)?);
-    let mut messages = ["QuorumLost", "PublishedUnread"]
-        .into_iter()
-        .filter_map(|type_| message(group_conditions(group), type_));
-    messages.find(|message| message.contains(&command))
+    message(group_conditions(group), &offer.condition)
 }
 
 #[cfg(test)]
@@ -208,10 +201,9 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_offer_is_read_from_its_field_or_else_from_the_message() {
+    fn a_recovery_offer_is_read_from_its_field() {
         assert!(is_offered("Reworded.", &json!({"incarnation": "two", "condition": "QuorumLost"})));
         assert!(!is_offered("Reworded.", &json!({"incarnation": "one", "condition": "QuorumLost"})));
-        assert!(is_offered("decree.dev/recover=two --overwrite", &Value::Null));
-        assert!(!is_offered("Recovering automatically.", &Value::Null));
+        assert!(!is_offered("decree.dev/recover=two --overwrite", &Value::Null));
     }
 }
