@@ -1,9 +1,10 @@
-//! Gives a generator to each class of a local run that names none, by the operator's rule.
+//! Gives a generator to each class of a local run that names none, by the operator's rule: the newest, unless the class
+//! has one below 5, which only its owner may replace.
 
 use decree_crds::DecisionEngineSpec;
 use decree_sidecar::backup::Summary;
 use decree_wire::PROTOCOL_LEVEL;
-use decree_wire::hook::choose_generator;
+use decree_wire::hook::{Capability, choose_generator};
 use serde_json::Value;
 
 use super::state::StateDir;
@@ -18,8 +19,9 @@ pub(super) fn inherit(spec: &mut DecisionEngineSpec, state: &StateDir, export: O
             .and_then(|last_spec| of_last_run(last_spec, &agent.class))
             .or_else(|| export?.generator(&agent.class))
             .unwrap_or(state.saved.generator);
+        let kept = (!Capability::SignatureNonces.is_in(current)).then_some(current);
         let named = hook.generator.map(i32::unsigned_abs);
-        hook.generator = Some(choose_generator(named, Some(current), PROTOCOL_LEVEL).cast_signed());
+        hook.generator = Some(choose_generator(named, kept, PROTOCOL_LEVEL).cast_signed());
     }
 }
 

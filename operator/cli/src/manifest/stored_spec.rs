@@ -44,7 +44,10 @@ mod tests {
             (json!({"stateCheck": {"path": "volume"}}), json!({"volumeCheck": {}})),
             (json!({"stateCheck": old("10s")}), json!({"volumeCheck": {"every": "10s"}})),
             (json!({"stateCheck": old("1s")}), json!({"volumeCheck": {"every": "1s", "underLoad": true}})),
-            (json!({"stateCheck": old("1000ms")}), json!({"volumeCheck": {"every": "1000ms", "underLoad": true}})),
+            (
+                json!({"stateCheck": old("1000ms")}),
+                json!({"volumeCheck": {"every": "1000ms", "underLoad": true}}),
+            ),
             (json!({"stateCheck": old("10s"), "volumeCheck": {}}), json!({"volumeCheck": {}})),
             (json!({"stateCheck": {"path": "/volume"}}), json!({"stateCheck": {"path": "/volume"}})),
             (json!("malformed"), json!("malformed")),

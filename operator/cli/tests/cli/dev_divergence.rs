@@ -183,7 +183,7 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn only_a_new_directory_defaults_to_generator_7() {
+fn a_class_gets_the_newest_generator_unless_it_has_one_below_5() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let load = |name: &str| -> serde_json::Value {
@@ -196,15 +196,17 @@ fn only_a_new_directory_defaults_to_generator_7() {
     assert_eq!(hook_of_a_run()["generator"], 7);
 
     let mut last_run = load("spec.json");
-    last_run["agents"][0]["app"]["deterministic"]["generator"] = 4.into();
-    std::fs::write(state.join("spec.json"), last_run.to_string()).unwrap();
-    assert_eq!(hook_of_a_run()["generator"], 4);
+    for (stored, expected) in [(5, 7), (4, 4)] {
+        last_run["agents"][0]["app"]["deterministic"]["generator"] = stored.into();
+        std::fs::write(state.join("spec.json"), last_run.to_string()).unwrap();
+        assert_eq!(hook_of_a_run()["generator"], expected);
+    }
 
     last_run["agents"][0]["app"]["deterministic"] = serde_json::json!({"runtime": "Python"});
     std::fs::write(state.join("spec.json"), last_run.to_string()).unwrap();
     let mut released = load("decree.json");
     released["format"] = 1.into();
-    released.as_object_mut().unwrap().remove("generator").unwrap();
+    released.as_object_mut().unwrap().retain(|name, _| name != "generator" && name != "defaults");
     std::fs::write(state.join("decree.json"), released.to_string()).unwrap();
     assert_eq!(hook_of_a_run(), serde_json::json!({"runtime": "Python", "generator": 2}));
 }

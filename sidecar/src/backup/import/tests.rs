@@ -147,7 +147,8 @@ fn written_at(level: u32, file: &[u8]) -> Vec<u8> {
     let mut header: serde_json::Value = frames.next().unwrap().json().unwrap();
     header["content"]["history"]["level"] = level.into();
     let mut chain = Chain::new();
-    let mut old = [&MAGIC[..], &[0, 0, 0, 1], &chain.seal(Kind::Header, header.to_string().as_bytes())].concat();
+    let mut old =
+        [&MAGIC[..], &[0, 0, 0, 1], &chain.seal(Kind::Header, header.to_string().as_bytes())].concat();
     while let Ok(frame) = frames.next() {
         old.extend(chain.seal(frame.kind, &frame.payload()));
     }

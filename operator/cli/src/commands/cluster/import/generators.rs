@@ -1,17 +1,18 @@
-//! Continues an export's generators. The operator never sees the export, so they are written to the engine's spec.
+//! Continues the generators of an export that the operator would not raise by itself: those below 5. The operator never
+//! sees the export, so they are written to the engine's spec.
 
 use anyhow::Result;
 use decree_crds::DecisionEngine;
 use decree_sidecar::backup::Summary;
 use decree_wire::PROTOCOL_LEVEL;
-use decree_wire::hook::{DEFAULT_GENERATOR, choose_generator};
+use decree_wire::hook::{Capability, choose_generator};
 use kube::api::{ApiResource, DynamicObject};
 use kube::{Api, ResourceExt};
 use serde_json::Value;
 
 use crate::client::cluster::Cluster;
 
-/// The new value of `spec.agents`, if a class that names no generator has an older one in the export.
+/// The new value of `spec.agents`, if a class that names no generator has one below 5 in the export.
 pub(super) async fn changed_agents(
     cluster: &Cluster,
     engine: &DecisionEngine,
@@ -34,7 +35,7 @@ fn inherit(agents: &mut Value, exported: impl Fn(&str) -> Option<u32>) -> bool {
         let generator = choose_generator(None, current, PROTOCOL_LEVEL);
         if let Some(Value::Object(hook)) = agent.pointer_mut("/app/deterministic")
             && !hook.contains_key("generator")
-            && generator != DEFAULT_GENERATOR
+            && !Capability::SignatureNonces.is_in(generator)
         {
             hook.insert("generator".into(), generator.into());
             is_changed = true;
@@ -50,13 +51,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unset_generator_takes_an_older_one_from_the_export() {
+    fn only_an_unset_generator_takes_one_below_5_from_the_export() {
         let agents = |hook: &Value| json!([{"class": "a", "app": {"deterministic": hook}}]);
         for (hook, exported, expected) in [
             (json!({}), Some(4), json!({"generator": 4})),
             (json!({}), Some(1), json!({"generator": 2})),
-            (json!({}), Some(5), json!({"generator": 5})),
-            (json!({}), Some(6), json!({"generator": 6})),
+            (json!({}), Some(5), json!({})),
+            (json!({}), Some(6), json!({})),
             (json!({}), Some(7), json!({})),
             (json!({}), None, json!({})),
             (json!({"generator": 5}), Some(2), json!({"generator": 5})),
