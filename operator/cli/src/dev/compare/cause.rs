@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use decree_wire::direct_call::{DirectCall, Kind};
-use decree_wire::hook::{Capability, GENERATOR_5};
+use decree_wire::hook::{Capability, DEFAULT_GENERATOR};
 
 use super::pattern::Pattern;
 use crate::render::compare::difference::Difference;
@@ -257,7 +257,7 @@ impl Evidence {
     fn remedy(&self, effect: &str, change: &str) -> String {
         if self.generator.is_some_and(|generator| !Capability::StableValues.is_in(generator)) {
             format!(
-                "Generator {GENERATOR_5} {effect}: set app.deterministic.generator to {GENERATOR_5}, and \
+                "Generator {DEFAULT_GENERATOR} {effect}: set app.deterministic.generator to {DEFAULT_GENERATOR}, and \
                  run again with --reset."
             )
         } else {
@@ -327,7 +327,7 @@ mod tests {
             for generator in [2, 3, 4, 5] {
                 let advice = hooked(trial, generator).explain(pattern).unwrap();
                 assert!(advice.contains(cause), "{advice}");
-                assert_eq!(advice.contains("generator to 5"), generator < 4, "{advice}");
+                assert_eq!(advice.contains("generator to 7"), generator < 4, "{advice}");
             }
         }
     }

@@ -3,7 +3,7 @@
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
 use decree_crds::engine::deterministic::Runtime;
-use decree_wire::hook::Capability;
+use decree_wire::hook::{Capability, DEFAULT_GENERATOR};
 
 use crate::render::finding::Finding;
 
@@ -75,8 +75,10 @@ pub(super) fn generator(engine: &DecisionEngine, agent: &Agent) -> Option<Findin
         return None;
     }
     let name = &agent.class;
-    let fix = "Set app.deterministic.generator to 5. Then rotate every ECDSA, DSA or similar key that a command has \
-               signed with.";
+    let fix = format!(
+        "Set app.deterministic.generator to {DEFAULT_GENERATOR}. Then rotate every ECDSA, DSA or similar key that a \
+         command has signed with. Remove the field afterward, so that the class gets later generators."
+    );
     if matches!(hook.runtime, Runtime::Java) {
         let message = format!(
             "The generator of class {name} can give two signatures the same nonce, which reveals the private key."
