@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use decree_wire::file_state::{self, Part};
-use decree_wire::settings::INDEXES_LEVEL;
+use decree_wire::level::LogCapability;
 use rustix::fs::FileType;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -68,7 +68,7 @@ pub(crate) struct Scope {
     pub(crate) ignored: Ignored,
     /// The paths that snapshots lack. Not even their names count, so that a volume and its copy have the same hash.
     pub(crate) excluded: Ignored,
-    /// See [`INDEXES_LEVEL`].
+    /// See [`LogCapability::UnhashedIndexes`].
     omits_indexes: bool,
 }
 
@@ -78,7 +78,7 @@ impl Scope {
         Self {
             ignored: Ignored::new(ignored),
             excluded: Ignored::new(excluded),
-            omits_indexes: level >= INDEXES_LEVEL,
+            omits_indexes: LogCapability::UnhashedIndexes.is_in(level),
         }
     }
 }

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use decree_wire::control::Control;
 use decree_wire::document::snapshots::Source;
 use decree_wire::entry::{Body, Entry};
+use decree_wire::level::LogCapability;
 use decree_wire::origin::Origin;
 use decree_wire::position::Position;
-use decree_wire::settings::{IMPORT_LEVEL, Settings};
+use decree_wire::settings::Settings;
 
 use crate::backup::error::Error;
 use crate::backup::format::classes::Classes;
@@ -112,10 +113,12 @@ pub(super) fn needs_final_classes(header: &Header, engine_settings: &Settings) -
         .is_some_and(|history| engine_settings.classes.keys().any(|class| !history.classes.contains(class)))
 }
 
-/// Whether the export and a log at `level` both predate level 11. Such a log may hold an import already, which must keep
-/// the names with which it was first applied.
+/// Whether the export and a log at `level` both lack [`LogCapability::ImportsFinalClasses`].
+/// Such a log may hold an import already, which must keep the names with which it was first applied.
 pub(super) fn renames_by_initial_classes(header: &Header, level: u32) -> bool {
-    header.history().is_some_and(|history| history.level.max(level) <= IMPORT_LEVEL)
+    header
+        .history()
+        .is_some_and(|history| !LogCapability::ImportsFinalClasses.is_in(history.level.max(level)))
 }
 
 /// Checks that an engine with these `classes` can start from the export. `sources` is `None` if its snapshots are off.

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use decree_wire::PROTOCOL_LEVEL;
 use rusqlite::Connection;
 use tempfile::TempDir;
 
@@ -38,7 +39,7 @@ impl Volume {
     }
 
     fn state(&self, pointers: &[&str]) -> io::Result<FileState> {
-        self.state_at(INDEXES_LEVEL, pointers)
+        self.state_at(PROTOCOL_LEVEL, pointers)
     }
 
     fn state_at(&self, level: u32, pointers: &[&str]) -> io::Result<FileState> {
@@ -290,7 +291,7 @@ fn a_restored_volume_is_recognized_until_the_application_writes_to_it() {
     let volume = Volume::with_sql(&format!("PRAGMA journal_mode = WAL; {USERS}"));
     let root = volume.0.path();
     fs::write(root.join("dump.rdb"), "REDIS0011").unwrap();
-    let scope = Scope::new(&["/*-wal".into()], &[], INDEXES_LEVEL);
+    let scope = Scope::new(&["/*-wal".into()], &[], PROTOCOL_LEVEL);
     let expected = volume.state(&[]).unwrap();
     let scratch = tempfile::tempdir().unwrap();
     let staging = StagingArea::new(scratch.path(), None).create().unwrap();
@@ -309,7 +310,7 @@ fn an_excluded_file_counts_as_absent() {
         Volume::with_files(&[("notes", b"text"), ("PG_VERSION", b"1"), ("x", b"1"), ("x-wal", b"1")]);
     let scratch = tempfile::tempdir().unwrap();
     let staging = StagingArea::new(scratch.path(), None).create().unwrap();
-    let scope = Scope::new(&[], &["/PG_*".into(), "/x".into()], INDEXES_LEVEL);
+    let scope = Scope::new(&[], &["/PG_*".into(), "/x".into()], PROTOCOL_LEVEL);
     let restored = Volume::with_files(&[("notes", b"text")]);
     assert_eq!(hash(volume.0.path(), &scope, &staging).unwrap(), restored.state(&[]).unwrap());
 }
@@ -344,7 +345,7 @@ fn an_exclusion_takes_no_table_no_log_of_a_kept_store_and_no_similar_directory()
     let files: [(&str, &[u8]); 5] =
         [("MANIFEST-1", b"1"), ("000003.log", b"1"), ("app.log", b"1"), ("x", b"1"), ("x-journal/a", b"1")];
     let volume = Volume::with_files(&files);
-    let scope = Scope::new(&[], &["/*.log".into(), "/x".into(), "/*/users".into()], INDEXES_LEVEL);
+    let scope = Scope::new(&[], &["/*.log".into(), "/x".into(), "/*/users".into()], PROTOCOL_LEVEL);
     let retained = Folder::root(volume.0.path()).unwrap().retained(&scope.excluded).unwrap();
     let names: Vec<_> = retained.into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["000003.log", "MANIFEST-1", "x-journal"]);
@@ -366,7 +367,7 @@ fn only_adds_to(tables: &str, change: impl Fn(&Volume)) -> bool {
                CREATE INDEX by_name ON users (name);";
     volume.connect().execute_batch(&format!("{USERS} {sql} {tables}")).unwrap();
     let root = volume.0.path();
-    let scope = Scope::new(&[], &[], INDEXES_LEVEL);
+    let scope = Scope::new(&[], &[], PROTOCOL_LEVEL);
     let scratch = tempfile::tempdir().unwrap();
     let staging = &StagingArea::new(scratch.path(), None).create().unwrap();
     let earlier = volume.state(&[]).unwrap();
