@@ -51,6 +51,8 @@ pub(crate) mod local;
 mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod observe;
+#[cfg(test)]
+mod old_format_tests;
 pub(crate) mod part;
 mod publish;
 mod relocate;

@@ -12,6 +12,7 @@ use crate::session::Session;
 use crate::support::{DECREE, assert_script, assert_spent, client, example, run, start};
 use crate::wait::{output_of, wait_exit, wait_for};
 
+mod old_formats;
 mod origins;
 mod revisions;
 
