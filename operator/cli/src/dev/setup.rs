@@ -45,7 +45,7 @@ pub(super) fn open_state(
     last_run::save(&options.state_dir, &line.flags)?;
     spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
-    generator::inherit(&mut spec.engine.spec, &state, imported);
+    generator::inherit(&mut spec.engine, &state, imported);
     state.save_spec(&portable::spec(&spec.engine))?;
     spec.compare_files(state.saved.defaults.compare_files || options.state_in_dir);
     let hook_warnings = hook::warnings(spec);

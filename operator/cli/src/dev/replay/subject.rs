@@ -89,7 +89,7 @@ impl Subject {
         let mut state = StateDir::open(options, spec, Some(&backtest.export.summary), ports)?;
         state.saved.id = LOG_ID.into();
         spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
-        generator::inherit(&mut spec.engine.spec, &state, Some(&backtest.export.summary));
+        generator::inherit(&mut spec.engine, &state, Some(&backtest.export.summary));
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
         for agent in &mut agents {
             agent.name = name.into();
