@@ -39,8 +39,8 @@ pub trait App: Send + Sync + fmt::Debug {
     /// open.
     ///
     /// MUST NOT use another connection, and MUST NOT return [`DeliveryError::NotConnected`] once any byte of the
-    /// request has been written, unless a hook has kept it from the application. Callers MUST NOT run two deliveries concurrently. Dropping the future leaves
-    /// the delivery in doubt.
+    /// request has been written. Callers MUST NOT run two deliveries concurrently. Dropping the future leaves the
+    /// delivery in doubt.
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError>;
 
     /// Sends several commands in one request, under the same rules as [`App::deliver`].
@@ -170,12 +170,26 @@ pub enum DeliveryError {
     /// No byte of the request was written, so nothing was delivered.
     #[error("the connection to the application closed before the request was sent: {0}")]
     NotConnected(String),
+    /// The hook kept the request from the application, so nothing was delivered.
+    #[error("the hook refused the request: {0}")]
+    Refused(HookRefusal),
     /// The connection was lost after sending began. The application may have processed the request.
     #[error("the connection was lost while the request was in flight: {0}")]
     Lost(String),
     /// The response to a batch does not show which commands were applied.
     #[error("the response to a batch is invalid: {0}")]
     Invalid(String),
+}
+
+/// Why the hook has kept a request from the application.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HookRefusal {
+    /// This process received it, and is not the one that it named.
+    #[error("another process received it: {0}")]
+    OtherProcess(String),
+    /// The handlers with these labels block the command.
+    #[error("earlier handlers are running: {}", .0.join(" "))]
+    Handlers(Vec<String>),
 }
 
 /// Why the application cannot take deliveries.
@@ -210,33 +224,18 @@ pub enum HealthError {
         /// `agents[].app.port`.
         port: u16,
     },
+    /// The application's hook is needed, but does not work.
+    #[error("the application is not deterministic: {0}")]
+    Hook(String),
 }
 
-/// Begins the detail of a [`HealthError::Unhealthy`] that is about the hook, because that enum cannot gain a variant.
-const HOOK_PREFIX: &str = "the application is not deterministic: ";
-
 impl HealthError {
-    /// The application's hook is needed, but does not work.
-    pub(crate) fn hook(why: &str) -> Self {
-        Self::Unhealthy { detail: format!("{HOOK_PREFIX}{why}") }
-    }
-
-    /// The message for the agent's status.
-    pub(crate) fn message(&self) -> String {
-        match self {
-            Self::Unhealthy { detail } if detail.starts_with(HOOK_PREFIX) => detail.clone(),
-            _ => self.to_string(),
-        }
-    }
-
     /// The reason used in Events and metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "ApplicationUnreachable",
-            Self::Unhealthy { detail } if detail.starts_with(HOOK_PREFIX) => {
-                decree_wire::heartbeat::reason::HOOK_NOT_LOADED
-            }
+            Self::Hook(_) => decree_wire::heartbeat::reason::HOOK_NOT_LOADED,
             Self::Unhealthy { .. } | Self::Silent { .. } => "ApplicationUnhealthy",
             Self::Tls { .. } => decree_wire::heartbeat::reason::APPLICATION_USES_TLS,
         }

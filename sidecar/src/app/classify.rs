@@ -49,7 +49,9 @@ pub fn classify(mode: DeliveryMode, result: Result<u16, &DeliveryError>, elapsed
         (_, Ok(408 | 503)) | (DeliveryMode::Apply, Ok(504)) if elapsed >= SLOW_REJECTION => {
             Disposition::InDoubt
         }
-        (_, Err(DeliveryError::NotConnected(_)) | Ok(408 | 429)) => Disposition::Again(Counted::No),
+        (_, Err(DeliveryError::NotConnected(_) | DeliveryError::Refused(_)) | Ok(408 | 429)) => {
+            Disposition::Again(Counted::No)
+        }
         (_, Ok(503)) => Disposition::Again(Counted::UnlessUnwell),
         (DeliveryMode::Apply, Ok(500..=599)) => Disposition::Again(Counted::Yes),
         (DeliveryMode::Apply | DeliveryMode::Replicate, Ok(_)) => Disposition::Outcome,

@@ -40,7 +40,7 @@ mod tls;
 use connection::{Connection, Failure, IDLE_TIMEOUT};
 use hook::HookClient;
 use hook::clock::ReplayClock;
-use hook::report::{Refusal, Report};
+use hook::report::{self, Report};
 use live::{BodyWriter, LiveResponses};
 use rotation::{Rotation, Selection};
 pub use settings::{Settings, Target};
@@ -380,9 +380,9 @@ impl App for HttpApp {
         let outcome = self.exchange(Some(delivery), build).await?;
         if has_hook
             && outcome.status == 503
-            && let Some(refused) = Refusal::error(&outcome.headers)
+            && let Some(refusal) = report::refusal(&outcome.headers)
         {
-            return Err(refused);
+            return Err(DeliveryError::Refused(refusal));
         }
         Ok(outcome)
     }

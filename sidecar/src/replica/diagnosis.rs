@@ -560,7 +560,7 @@ pub(super) fn started_early(class: &str, position: Position) -> Trouble {
 }
 
 pub(super) fn unhealthy(unhealthy: &HealthError) -> Trouble {
-    trouble(unhealthy.reason(), unhealthy.message())
+    trouble(unhealthy.reason(), unhealthy.to_string())
 }
 
 pub(super) fn not_processed(position: Position, why: &str) -> Trouble {

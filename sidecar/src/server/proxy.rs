@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use crate::agent::readiness;
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
-use crate::app::http::hook::report::Refusal;
+use crate::app::http::hook::report::is_refusal;
 use crate::server::body::{BodyBudget, RequestBody};
 use crate::server::file_budget::FileBudget;
 use crate::server::header_names::{is_same_header, remove_if};
@@ -325,7 +325,7 @@ impl Proxy {
             Err(problem) => return Err(problem),
         };
         pending_request.responded();
-        if to.guard.is_some() && Refusal::is_in(response.headers()) {
+        if to.guard.is_some() && is_refusal(response.headers()) {
             engine.replica.suspect_worker();
             return Err(Problem::unavailable(
                 "the request reached a worker process that lacks the state; try again",

@@ -77,9 +77,10 @@ impl HookClient {
         let Some(hook) = self.installed.get() else {
             return match needed {
                 0 => Ok(()),
-                _ => Err(HealthError::hook(
+                _ => Err(HealthError::Hook(
                     "the log has commands that were applied with a hook, and this pod has none; set \
-                     agents[].app.deterministic and recreate the pod",
+                     agents[].app.deterministic and recreate the pod"
+                        .into(),
                 )),
             };
         };
@@ -96,7 +97,7 @@ impl HookClient {
             self.is_verified.store(true, Ordering::Relaxed);
         }
         if !self.supports(needed) {
-            return Err(HealthError::hook(&format!(
+            return Err(HealthError::Hook(format!(
                 "the application has loaded an older hook, without generator {needed}; restart the application"
             )));
         }
@@ -114,7 +115,7 @@ impl HookClient {
         let headers = probe(hook, port, other, limit).await?;
         if !headers.contains_key(header::HOOK) {
             self.is_verified.store(false, Ordering::Relaxed);
-            return Err(HealthError::hook(&hook.diagnosis()));
+            return Err(HealthError::Hook(hook.diagnosis()));
         }
         Ok(Report::read(&headers))
     }
@@ -157,7 +158,7 @@ pub(super) fn sensitive(text: String) -> Option<HeaderValue> {
 async fn newest_generator(hook: &Installed, port: u16) -> Result<u32, HealthError> {
     let headers = probe(hook, port, None, PROBE_TIMEOUT).await?;
     let generators = headers.get(header::HOOK).and_then(|value| value.to_str().ok());
-    newest_listed(generators.unwrap_or_default()).ok_or_else(|| HealthError::hook(&hook.diagnosis()))
+    newest_listed(generators.unwrap_or_default()).ok_or_else(|| HealthError::Hook(hook.diagnosis()))
 }
 
 /// Returns the response's headers.
@@ -173,7 +174,7 @@ async fn probe(
         .header(HOST, format!("127.0.0.1:{port}"))
         .header(header::HOOK, format!("{} probe{other}", hook.token()))
         .body(Full::default())
-        .map_err(|_| HealthError::hook("the hook's token file is damaged; recreate the pod"))?;
+        .map_err(|_| HealthError::Hook("the hook's token file is damaged; recreate the pod".into()))?;
     match timeout(limit, connection.send(request)).await {
         Ok(Ok(response)) => Ok(response.into_parts().0.headers),
         Ok(Err(Failure::Unsent(detail) | Failure::Sent(detail))) => {

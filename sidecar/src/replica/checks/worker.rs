@@ -105,7 +105,7 @@ async fn probe(
         Ok(Serving::Intact(running)) => running,
         Ok(Serving::Several) => return Err("the application has several worker processes".into()),
         Ok(Serving::Replaced) => return Err(diagnosis::WORKER_REPLACED.into()),
-        Err(unhealthy) => return Err(unhealthy.message()),
+        Err(unhealthy) => return Err(unhealthy.to_string()),
     };
     worker.handlers.lock().retain(&running);
     let overdue = worker.overdue(&running, dispatcher.overdue_after());

@@ -87,7 +87,8 @@ impl Dispatcher {
             Ok(BatchResponse::Rejected(Outcome { status, .. })) if !precedes_batch(status, took) => {
                 Err(DeliveryError::Invalid(format!("it has status {status} instead of a list of outcomes")))
             }
-            Ok(BatchResponse::Rejected(_)) | Err(DeliveryError::NotConnected(_)) => Ok(Vec::new()),
+            Ok(BatchResponse::Rejected(_))
+            | Err(DeliveryError::NotConnected(_) | DeliveryError::Refused(_)) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }

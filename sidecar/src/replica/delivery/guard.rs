@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::attempt::PendingCommand;
 use super::lane::Lane;
+use crate::app::HookRefusal;
 use crate::app::http::hook::PROBE_TIMEOUT;
-use crate::app::http::hook::report::Refusal;
 use crate::app::instance::InstanceId;
 use crate::hook::table::Slot;
 use crate::protocol::calls::span;
@@ -172,13 +172,13 @@ impl Lane {
     pub(super) async fn after_refusal(
         &self,
         command: &mut PendingCommand<'_>,
-        refusal: Refusal,
+        refusal: HookRefusal,
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
         match (refusal, self.state.worker.get()) {
-            (Refusal::OtherProcess(_), _) if command.follows_handler => command.awaits_handlers = true,
-            (Refusal::OtherProcess(process), Some(worker)) => worker.note_refusal(process),
-            (Refusal::Handlers(blocking), Some(worker)) => {
+            (HookRefusal::OtherProcess(_), _) if command.follows_handler => command.awaits_handlers = true,
+            (HookRefusal::OtherProcess(process), Some(worker)) => worker.note_refusal(process),
+            (HookRefusal::Handlers(blocking), Some(worker)) => {
                 let limit = self.app.overdue_after();
                 let overdue = worker.overdue(&blocking, limit);
                 if let Some(label) = overdue.first() {

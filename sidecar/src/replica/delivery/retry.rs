@@ -10,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 use super::attempt::PendingCommand;
 use super::lane::{Lane, describe_result};
 use crate::app::classify::Counted;
-use crate::app::http::hook;
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::{Verdict, verdict};
 use crate::app::{DeliveryError, Outcome};
@@ -128,7 +127,7 @@ impl Lane {
                     self.report.clear_in_flight();
                     let refusal = self.refusal(counted).await;
                     accounting.not_applied(&intent, refusal)?;
-                    if let Some(refused) = response.as_ref().err().and_then(hook::report::Refusal::of) {
+                    if let Err(DeliveryError::Refused(refused)) = response {
                         accounting.before_wait(command)?;
                         self.after_refusal(command, refused, stop).await?;
                         continue;

@@ -325,7 +325,7 @@ impl Worker {
         bytes
             .and_then(|bytes| fs::write(&temporary, bytes))
             .and_then(|()| fs::rename(&temporary, file))
-            .map_err(|error| HealthError::hook(&format!("cannot write {}: {error}", file.display())))?;
+            .map_err(|error| HealthError::Hook(format!("cannot write {}: {error}", file.display())))?;
         self.adopt(binding);
         Ok(())
     }

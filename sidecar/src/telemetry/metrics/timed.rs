@@ -8,9 +8,8 @@ use decree_wire::position::Position;
 use parking_lot::Mutex;
 
 use super::Metrics;
-use crate::app::http::hook::report::Refusal;
 use crate::app::speed::Speed;
-use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, HookRefusal, Outcome};
 
 /// Delegates to the wrapped application and times each delivery that gets a response.
 #[derive(Debug)]
@@ -60,9 +59,7 @@ impl App for TimedApp {
         let first = held.take().filter(|(command, _)| *command == position).map_or(started, |(_, time)| time);
         match &result {
             Ok(_) => self.record(started.elapsed(), started - first, delivery),
-            Err(error) if matches!(Refusal::of(error), Some(Refusal::Handlers(_))) => {
-                *held = Some((position, first))
-            }
+            Err(DeliveryError::Refused(HookRefusal::Handlers(_))) => *held = Some((position, first)),
             Err(_) => {}
         }
         result

@@ -3,16 +3,12 @@
 use bytes::Bytes;
 use http::HeaderMap;
 
-use crate::app::DeliveryError;
+use crate::app::HookRefusal;
 
 const PROCESS: &str = "decree-hook-process";
 const RUNNING: &str = "decree-hook-running";
 const OTHER: &str = "decree-hook-other";
 const REFUSED: &str = "decree-hook-refused";
-
-/// The details of a [`DeliveryError::NotConnected`] that stand for a [`Refusal`], because that enum cannot gain a variant.
-const PROCESS_PREFIX: &str = "another process received it: ";
-const HANDLERS_PREFIX: &str = "earlier handlers are running: ";
 
 /// The response to a probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,38 +33,19 @@ impl Report {
     }
 }
 
-/// Why the hook has kept a request from the application.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    /// This process received it, and is not the one that it named.
-    OtherProcess(String),
-    /// The handlers with these labels block the command.
-    Handlers(Vec<String>),
+/// Whether the hook has kept the request from the application, and responded itself.
+pub(crate) fn is_refusal(headers: &HeaderMap) -> bool {
+    headers.contains_key(REFUSED)
 }
 
-impl Refusal {
-    pub(crate) fn is_in(headers: &HeaderMap) -> bool {
-        headers.contains_key(REFUSED)
-    }
-
-    /// The error of a delivery whose response has these `headers`, if it is a refusal.
-    pub(in crate::app) fn error(headers: &[(String, Bytes)]) -> Option<DeliveryError> {
-        let value = |wanted| headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| &value[..]);
-        Some(DeliveryError::NotConnected(match value(REFUSED)? {
-            b"handler" => {
-                format!("{HANDLERS_PREFIX}{}", String::from_utf8_lossy(value(RUNNING).unwrap_or_default()))
-            }
-            _ => format!("{PROCESS_PREFIX}{}", String::from_utf8_lossy(value(PROCESS).unwrap_or_default())),
-        }))
-    }
-
-    pub(crate) fn of(error: &DeliveryError) -> Option<Self> {
-        let DeliveryError::NotConnected(detail) = error else { return None };
-        match detail.strip_prefix(HANDLERS_PREFIX) {
-            Some(running) => Some(Self::Handlers(labels(running))),
-            None => detail.strip_prefix(PROCESS_PREFIX).map(|process| Self::OtherProcess(process.into())),
-        }
-    }
+/// The refusal in a response with these `headers`, if it is one.
+pub(in crate::app) fn refusal(headers: &[(String, Bytes)]) -> Option<HookRefusal> {
+    let value = |wanted| headers.iter().find(|(name, _)| name == wanted).map(|(_, value)| &value[..]);
+    let text = |name| String::from_utf8_lossy(value(name).unwrap_or_default());
+    Some(match value(REFUSED)? {
+        b"handler" => HookRefusal::Handlers(labels(&text(RUNNING))),
+        _ => HookRefusal::OtherProcess(text(PROCESS).into_owned()),
+    })
 }
 
 fn labels(list: &str) -> Vec<String> {
