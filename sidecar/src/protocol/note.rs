@@ -6,8 +6,8 @@
 //! Notes have ten versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
 //! `snapshotWanted`, `limiterLost` and a comparison's `check`, and 10 `callBatch`. A sidecar ignores a note that it does
-//! not know. For example, an aborted response stays poison for one that predates `aborted`. No sidecar may ignore a
-//! `callBatch`, so that is appended only for commands from protocol level 22.
+//! not know. None may ignore a `callBatch`, so that is appended only once the log has
+//! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
 
 use std::collections::BTreeSet;
 
@@ -568,6 +568,49 @@ mod tests {
                 [Note::read(&barrier(&text), "a"), Note::read(&barrier(&text), "b")],
                 [Some(note), None]
             );
+        }
+    }
+
+    #[test]
+    fn notes_without_the_fields_of_later_versions_are_read() {
+        let read = |json: &str| Note::read(&barrier(&format!(r#"a-0 {{"class":"a",{json}}}"#)), "a").unwrap();
+        let begin = |request| Content::Handover(HandoverNote::Begin { after: Position(4), request });
+        let release =
+            Request { revision: Some("new".into()), generation: 2, voters: 3, ..Request::default() };
+        let resync = Some("a-0/u/0000000a/1".parse().unwrap());
+        let untentative = Request { voters: 1, stores_origin: true, resync, ..Request::default() };
+        let vote = Some(DigestVote { next: Position(4), digest: 7 });
+        for (json, content) in [
+            (
+                r#""snapshotRejected":{"manifest":"m","why":"w"}"#,
+                Content::SnapshotRejected { manifest: "m".into(), why: "w".into() },
+            ),
+            (
+                r#""handover":{"begin":{"after":4,"request":{"revision":"new","generation":2,"voters":3}}}"#,
+                begin(release),
+            ),
+            (
+                r#""handover":{"activate":{"begin":4,"origin":null,"address":"h:1"}}"#,
+                Content::Handover(HandoverNote::Activate {
+                    begin: Position(4),
+                    origin: None,
+                    address: Some("h:1".into()),
+                }),
+            ),
+            (
+                concat!(
+                    r#""handover":{"begin":{"after":4,"request":{"revision":null,"generation":0,"voters":1,"#,
+                    r#""storesOrigin":true,"resync":{"pod":"a-0","uid":"u","instance":10,"activation":1,"#,
+                    r#""withRelease":false}}}}"#
+                ),
+                begin(untentative),
+            ),
+            (
+                r#""ballot":{"session":1,"vote":{"next":4,"digest":7},"asks":false,"term":2,"sends":true}"#,
+                Content::Ballot(Ballot { session: 1, vote, asks: false, term: 2, sends: true, lacks: None }),
+            ),
+        ] {
+            assert_eq!(read(json).content, content);
         }
     }
 

@@ -11,9 +11,6 @@
 //!
 //! Agents that stay silent for 15 seconds are not counted. A lagging agent therefore says regularly that it is behind,
 //! or the winner could take its own vote for a majority. An agent that is still hashing its state says so with `Working`.
-//!
-//! A sidecar that predates the state hash in a vote counts such a vote as differing, and leaves the snapshot to a newer
-//! agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -81,7 +81,7 @@ impl Vote {
     }
 
     /// States are compared only if both agents requested the same path. They receive a change of it at different
-    /// times, and older sidecars vote without a state.
+    /// times, and a vote may lack a state.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         let [digest, path, state] = self.parts();
         let [other_digest, other_path, other_state] = other.parts();
