@@ -349,12 +349,7 @@ impl Agent {
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.late_call()));
-        if self.engine().is_some_and(|engine| !engine.replica.log().normalizes_calls()) {
-            troubles.extend(self.0.features.calls.get().and_then(|calls| calls.level_request()));
-        }
         troubles.extend(self.0.features.events.trouble());
-        let takes_batches = self.class().is_ok_and(|class| class.batch.is_some());
-        troubles.extend(self.0.features.events.invalid_attributes().trouble(takes_batches));
         troubles.extend(self.0.features.import.get().and_then(|import| import.trouble()));
         troubles.extend(self.0.features.writes_stopped());
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {

@@ -23,8 +23,6 @@
 
 use std::sync::Arc;
 
-use decree_wire::document::batch::BatchLimits;
-use decree_wire::probe::Restart;
 use tokio_util::sync::CancellationToken;
 
 mod apply;
@@ -87,7 +85,7 @@ pub(crate) use state::read_gate::PrefixGuard;
 pub use status::progress::{ApplicationHealth, Counts, Progress};
 pub use status::resolution::{KnownCommand, Resolution};
 pub(crate) use values::Values;
-pub(crate) use wiring::Wiring;
+pub use wiring::Wiring;
 
 /// The state machine of one agent.
 #[derive(Debug)]
@@ -97,22 +95,6 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Makes the replica deliver every command with [`crate::app::App::deliver_batch`], if there are limits.
-    #[must_use]
-    pub fn with_batches(mut self, mut limits: Option<BatchLimits>) -> Self {
-        // The record of a failed batch would be lost with the pod, and a poison command could never be identified.
-        if let Some(limits) = limits.as_mut()
-            && self.apply_loop.context.config.restart == Restart::Pod
-        {
-            tracing::warn!(
-                "batches are limited to one command, because the application's files outlive its container"
-            );
-            limits.max_commands = 1;
-        }
-        self.apply_loop.pipeline.dispatcher.set_batch_limits(limits);
-        self
-    }
-
     /// The maximum number of commands in a delivery.
     pub(crate) fn max_batch(&self) -> usize {
         self.apply_loop.pipeline.dispatcher.batch_limits().map_or(1, |limits| limits.max_commands)

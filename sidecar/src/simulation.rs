@@ -162,6 +162,7 @@ impl Sidecar {
             class: class.clone(),
             version: 1,
             replicates: false,
+            batch: config.batch,
             restart: config.restart,
             pod: pod.clone(),
             state: directory.to_owned(),
@@ -206,7 +207,6 @@ impl Sidecar {
             journal,
             recovered,
         )?;
-        let replica = replica.with_batches(config.batch);
         let sidecar = Self {
             pod: config.pod,
             class: config.class,

@@ -16,6 +16,8 @@ pub(crate) mod sha256;
 pub(crate) mod shared_request;
 pub(crate) mod space;
 pub(crate) mod task;
+#[cfg(test)]
+pub(crate) mod test_settings;
 
 pub(crate) use ambient::now_ms;
 

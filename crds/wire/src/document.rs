@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::position::{EngineName, Position};
 use crate::rollout::{Rollout, StateSharing};
-use crate::settings::{EVENTS_LEVEL, SNAPSHOT_LEVEL, Settings};
+use crate::settings::Settings;
 use crate::subscription::{Webhook, path_error};
 
 pub mod backtest;
@@ -500,17 +500,11 @@ impl Document {
             "snapshots.s3 is required with the Kafka backend and the Pulsar backend",
         );
         let fixed = self.group.as_ref().and_then(|group| group.fixed.as_ref());
-        check(
-            snapshots.is_none() || fixed.is_none_or(|fixed| fixed.settings.level() >= SNAPSHOT_LEVEL),
-            "snapshots requires group.fixed.settings.level 4",
-        );
         if self.features.events.is_some() {
             check(self.kafka.is_some(), "events requires kafka");
             check(
-                fixed.is_none_or(|fixed| {
-                    fixed.settings.events.is_some() && fixed.settings.level() >= EVENTS_LEVEL
-                }),
-                "events requires group.fixed.settings.events and group.fixed.settings.level 6",
+                fixed.is_none_or(|fixed| fixed.settings.events.is_some()),
+                "events requires group.fixed.settings.events",
             );
         }
         check(!self.classes.is_empty(), "classes is empty");

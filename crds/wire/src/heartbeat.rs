@@ -384,6 +384,8 @@ pub mod reason {
     pub const INVALID_ATTRIBUTES: &str = "InvalidAttributes";
     /// A recorded call had a `Location` or a multipart body. The operator responds by raising the log's protocol level.
     pub const CALLS_NOT_NORMALIZED: &str = "CallsNotNormalized";
+    /// A static group's log is below [`crate::OLDEST_WRITTEN_LEVEL`]. For an engine, the operator reports that.
+    pub const PROTOCOL_LEVEL_PENDING: &str = "ProtocolLevelPending";
     /// The Pulsar brokers reject the agent's token or its permissions, or their certificate is not trusted.
     pub const PULSAR_REFUSES: &str = "PulsarRefuses";
     /// The class's events cannot be written to Kafka.

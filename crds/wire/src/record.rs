@@ -16,8 +16,8 @@ use crate::attributes::{
 use crate::command::{Command, Request};
 use crate::control::Control;
 use crate::entry::Body;
+use crate::level::LogCapability;
 use crate::position::Position;
-use crate::settings::{IMPORT_LEVEL, SCHEDULES_LEVEL, SUBSCRIPTIONS_LEVEL, TOTALS_LEVEL};
 use crate::shown::truncate;
 
 /// Maximum payload size; a larger record is void. Agents hold two copies of a record during delivery.
@@ -34,12 +34,12 @@ pub const MAX_ID: usize = 1024;
 /// Maximum size of a replicated request's path and query in bytes.
 pub const MAX_TARGET: usize = 8 << 10;
 
-/// The types of Decree's own records, and the protocol levels that add them.
-const OWN_TYPES: [(&str, u32); 4] = [
-    (TYPE_TOTALS, TOTALS_LEVEL),
-    (TYPE_SCHEDULE, SCHEDULES_LEVEL),
-    (TYPE_IMPORT, IMPORT_LEVEL),
-    (TYPE_SUBSCRIPTION, SUBSCRIPTIONS_LEVEL),
+/// The types of Decree's own records, and what a log needs for them to count.
+const OWN_TYPES: [(&str, LogCapability); 4] = [
+    (TYPE_TOTALS, LogCapability::Totals),
+    (TYPE_SCHEDULE, LogCapability::Schedules),
+    (TYPE_IMPORT, LogCapability::Imports),
+    (TYPE_SUBSCRIPTION, LogCapability::Subscriptions),
 ];
 
 /// A record's headers, in order. Values are optional and names may repeat.
@@ -195,7 +195,7 @@ pub fn decode_parts(value: Option<&Bytes>, headers: &[(impl AsRef<str>, Option<B
 /// the log's settings raise the level, or the replicas would diverge.
 pub fn restrict_to_level(body: &mut Body, level: u32) {
     if let Body::Command(Command { kind: Some(kind), .. }) = body
-        && OWN_TYPES.iter().any(|(known, since)| known == kind && level < *since)
+        && OWN_TYPES.iter().any(|(known, needed)| known == kind && !needed.is_in(level))
     {
         *body = Body::Void(reserved_type(kind));
     }

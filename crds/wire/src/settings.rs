@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::OLDEST_WRITTEN_LEVEL;
 use crate::entropy::EntropyKey;
 use crate::hook::route::Routes;
 use crate::key::{BASE_CONCURRENCY, Concurrency};
@@ -144,6 +145,12 @@ impl Settings {
         self.level.unwrap_or(BASE_LEVEL)
     }
 
+    /// The lowest level at which these settings are written: their own, but at least [`OLDEST_WRITTEN_LEVEL`].
+    #[must_use]
+    pub fn lowest_written_level(&self) -> u32 {
+        self.level().max(OLDEST_WRITTEN_LEVEL)
+    }
+
     /// Whether the log's protocol level has `capability`.
     #[must_use]
     pub fn has(&self, capability: LogCapability) -> bool {
@@ -159,12 +166,12 @@ impl Settings {
     /// The settings for totals records, if the log accepts them.
     #[must_use]
     pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
-        if self.level() >= TOTALS_LEVEL { self.totals.as_ref() } else { None }
+        if self.has(LogCapability::Totals) { self.totals.as_ref() } else { None }
     }
 
     /// The engine's schedules with their names, if the log accepts triggers.
     pub fn schedules(&self) -> impl Iterator<Item = (&String, &Schedule)> {
-        let classes = (self.level() >= SCHEDULES_LEVEL).then(|| self.classes.values());
+        let classes = self.has(LogCapability::Schedules).then(|| self.classes.values());
         classes.unwrap_or_default().flat_map(|class| &class.extensions.schedules)
     }
 
@@ -176,7 +183,7 @@ impl Settings {
     /// Returns whether every new command is void.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        self.level() >= READ_ONLY_LEVEL && self.classes.values().any(|class| class.extensions.read_only)
+        self.has(LogCapability::ReadOnly) && self.classes.values().any(|class| class.extensions.read_only)
     }
 
     /// Where the log's earlier entries came from, if they were imported.
@@ -197,8 +204,8 @@ impl Settings {
     #[must_use]
     pub fn engine_settings(&self) -> EngineSettings {
         let mut engine = EngineSettings::decode(self.classes.values());
-        engine.read_only &= self.level() >= READ_ONLY_LEVEL;
-        engine.schedules.retain(|_, _| self.level() >= SCHEDULES_LEVEL);
+        engine.read_only &= self.has(LogCapability::ReadOnly);
+        engine.schedules.retain(|_, _| self.has(LogCapability::Schedules));
         engine
     }
 

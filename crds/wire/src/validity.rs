@@ -1,6 +1,6 @@
 //! Finds the optional attributes that CloudEvents forbids, and for which an SDK rejects a whole batch.
 //!
-//! These rules decide what applications receive, so they are part of [`crate::settings::ATTRIBUTES_LEVEL`].
+//! These rules decide what applications receive, so changing them needs a new protocol level.
 
 use crate::attributes::name;
 use crate::command::Command;
@@ -20,13 +20,6 @@ pub fn is_valid(attribute: &str, value: &str) -> bool {
         "dataschema" => is_uri(value),
         _ => is_valid_name(attribute),
     }
-}
-
-/// Returns whether [`remove_invalid`] would change `command`.
-#[must_use]
-pub fn has_invalid(command: &Command) -> bool {
-    command.time.as_deref().is_some_and(|time| !is_timestamp(time))
-        || command.extensions.iter().any(|(attribute, value)| !is_valid(attribute, value))
 }
 
 /// Removes the invalid attributes. The command's identity and fingerprint stay the same.
@@ -120,7 +113,6 @@ mod tests {
         ] {
             let mut command = Command::default();
             command.extensions.insert(attribute.to_owned(), value.to_owned());
-            assert_eq!(has_invalid(&command), !is_kept, "{attribute}: {value}");
             remove_invalid(&mut command);
             assert_eq!(command.extensions.contains_key(attribute), is_kept, "{attribute}: {value}");
         }

@@ -1,9 +1,8 @@
 //! What the proxy has learned from clients' requests: writes that no rule matches, requests that were denied without
-//! their credentials, forms that are ordered as a precaution, and values that were enriched with a default.
+//! their credentials, and values that were enriched with a default.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use decree_wire::document::Rule;
@@ -31,8 +30,6 @@ pub(crate) struct Traffic {
     token_keys: Mutex<Option<(Trouble, Instant)>>,
     /// The names of credential headers that nothing has checked. Without `authorize`, there are at most two.
     unchecked: Mutex<BTreeSet<String>>,
-    /// When a form first needed the rules in the log's settings.
-    rules_needed: OnceLock<Instant>,
     defaults: Family<[(&'static str, String); 1], Counter>,
     default_logged: Mutex<Option<Instant>>,
 }
@@ -157,16 +154,6 @@ impl Traffic {
         let mut denial = self.denial.lock();
         denial.take_if(|denial| denial.dropped.iter().any(|name| settings.stores(name)));
         denial
-    }
-
-    /// Asks the operator, through heartbeats, to add the rules to the log's settings. Returns the time of the first
-    /// request.
-    pub(crate) fn request_rules(&self) -> Instant {
-        *self.rules_needed.get_or_init(Instant::now)
-    }
-
-    pub(crate) fn needs_rules(&self) -> bool {
-        self.rules_needed.get().is_some()
     }
 
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {

@@ -20,7 +20,6 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,7 +28,6 @@ use decree_wire::delivery::Place;
 use decree_wire::document::backtest::LiveCalls;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
-use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -80,7 +78,6 @@ pub(crate) struct Calls {
     /// Keeps clients waiting for the commands whose calls make progress.
     pub(crate) renewals: Renewals,
     late: Mutex<LateCalls>,
-    needs_level: AtomicBool,
     backtest: OnceLock<Arc<CallBudget>>,
 }
 
@@ -108,7 +105,6 @@ impl Calls {
             in_delivery: Mutex::default(),
             renewals: Renewals::default(),
             late: Mutex::default(),
-            needs_level: AtomicBool::default(),
             backtest: OnceLock::new(),
         })
     }
@@ -179,22 +175,6 @@ impl Calls {
             .values()
             .next()
             .is_some_and(|command| command.requires_mark && command.records(upstream))
-    }
-
-    /// Notes a call that [`NORMALIZED_CALLS_LEVEL`] would have treated differently.
-    pub(crate) fn request_level(&self) {
-        self.needs_level.store(true, Ordering::Relaxed);
-    }
-
-    /// What to report while the log is below that level.
-    pub(crate) fn level_request(&self) -> Option<Trouble> {
-        self.needs_level.load(Ordering::Relaxed).then(|| Trouble {
-reason: reason::CALLS_NOT_NORMALIZED.into(),
-message: format!(
-                "A recorded call had a Location header or a multipart body, which can make replicas differ. Both are \
-                 handled from protocol level {NORMALIZED_CALLS_LEVEL}. See the condition ProtocolLevelHeld."
-),
-})
     }
 
     /// Reports a long wait, which explains this agent's lag.

@@ -110,17 +110,17 @@ impl Crdts {
         let Some(CrdtStatus { redis_trouble, trouble, reclaim_trouble, .. }) = self.status() else {
             return Vec::new();
         };
-        let redis = redis_trouble.map(|error| Trouble {
-            reason: reason::REDIS_UNAVAILABLE.into(),
-            message: format!(
+        let unavailable = redis_trouble.map(|error| {
+            format!(
                 "Cannot use Redis ({error}), so updates stay on the sidecar's disk. Check Redis and \
                  spec.conflictFree.redis."
-            ),
+            )
         });
+        let redis = unavailable
+            .or(reclaim_trouble)
+            .map(|message| Trouble { reason: reason::REDIS_UNAVAILABLE.into(), message });
         let stalled = trouble.map(|message| Trouble { reason: reason::TOTALS_STALLED.into(), message });
-        let unreclaimed =
-            reclaim_trouble.map(|message| Trouble { reason: reason::SETS_NOT_RECLAIMED.into(), message });
-        redis.into_iter().chain(stalled).chain(unreclaimed).collect()
+        redis.into_iter().chain(stalled).collect()
     }
 
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {

@@ -27,12 +27,10 @@ pub(crate) mod carried;
 mod cursor;
 #[cfg(feature = "kafka")]
 pub(crate) mod emitter;
-mod invalid_attributes;
 mod observer;
 pub(crate) mod outbox;
 pub(crate) mod records;
 
-use invalid_attributes::InvalidAttributes;
 use outbox::Outbox;
 
 /// How long the cursor may stand still before that is reported. It covers a change of emitter.
@@ -46,7 +44,6 @@ pub(crate) struct Events(Arc<Inner>);
 struct Inner {
     outbox: Mutex<Outbox>,
     report: Mutex<Report>,
-    invalid_attributes: InvalidAttributes,
 }
 
 /// What the emitter task reports about itself.
@@ -71,10 +68,6 @@ pub(crate) struct EventsStatus {
 impl Events {
     pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.0.outbox.lock()
-    }
-
-    pub(crate) fn invalid_attributes(&self) -> &InvalidAttributes {
-        &self.0.invalid_attributes
     }
 
     fn report(&self) -> MutexGuard<'_, Report> {

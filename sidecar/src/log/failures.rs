@@ -22,6 +22,8 @@ pub enum Operation {
     Identity,
     /// Waiting for the group to form.
     Group,
+    /// Changing the settings of a static group.
+    Settings,
     /// Ingesting from the proposals topic.
     Ingest,
     /// Publishing to the decisions topic.
@@ -36,6 +38,7 @@ impl Operation {
             Self::Connect | Self::Append | Self::Commit | Self::Heartbeat => reason::KAFKA_REFUSES,
             Self::Identity => "IdentityUnusable",
             Self::Group => "WaitingForGroup",
+            Self::Settings => reason::PROTOCOL_LEVEL_PENDING,
             Self::Ingest => reason::INGEST_STALLED,
             Self::Publish => reason::PUBLISH_STALLED,
             Self::Pulsar => reason::PULSAR_REFUSES,

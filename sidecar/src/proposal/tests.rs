@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::probe::Restart;
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -15,23 +14,15 @@ use crate::app::instance::scripted::ScriptedDetector;
 use crate::app::scripted::{ScriptedApp, ScriptedResponse};
 use crate::log::NewEntry;
 use crate::log::memory::MemoryLog;
-use crate::replica::{Config, Replica};
+use crate::replica::{Config, Replica, Wiring};
+use crate::util::test_settings;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs `test` with an application that is known to take `delivery` for each command.
 async fn with_proposer(delivery: Duration, test: impl AsyncFnOnce(&Proposer)) {
-    let engine = EngineName { namespace: "shop".into(), name: "chat".into() };
-    let settings = Settings {
-        engine: engine.clone(),
-        cluster: "c".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
-        classes: [("a".to_owned(), ClassSettings::default())].into(),
-    };
+    let settings = test_settings::settings(&["a"]);
+    let engine = settings.engine.clone();
     let log = Arc::new(MemoryLog::new());
     log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
     let state = tempfile::tempdir().unwrap();
@@ -41,6 +32,7 @@ async fn with_proposer(delivery: Duration, test: impl AsyncFnOnce(&Proposer)) {
         class: "a".into(),
         version: 1,
         replicates: false,
+        batch: None,
         restart: Restart::Container,
         pod: String::new(),
         state: state.path().to_owned(),
@@ -50,7 +42,8 @@ async fn with_proposer(delivery: Duration, test: impl AsyncFnOnce(&Proposer)) {
     let app = Arc::new(ScriptedApp::default());
     app.then(vec![ScriptedResponse::Late(200, delivery); MAX_PENDING]);
     let (replica, handle) =
-        Replica::open(config, log.clone(), app, Arc::new(ScriptedDetector::new(1))).unwrap();
+        Replica::open(config, log.clone(), app, Arc::new(ScriptedDetector::new(1)), Wiring::default())
+            .unwrap();
     let speed = Speed::default();
     speed.record(delivery);
     let proposer = Proposer::new(engine, 1, log, handle, Metrics::default(), CancellationToken::new())

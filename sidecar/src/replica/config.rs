@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
 use decree_wire::position::{EngineName, Incarnation};
 use decree_wire::probe::Restart;
@@ -25,6 +26,8 @@ pub struct Config {
     pub version: u32,
     /// Whether the class replicates HTTP requests. If so, any other command is void.
     pub replicates: bool,
+    /// If set, every command is delivered with [`App::deliver_batch`](crate::app::App::deliver_batch).
+    pub batch: Option<BatchLimits>,
     /// What is restarted to reset the application's state.
     pub restart: Restart,
     /// The pod's UID. A journal that another pod left on a persistent volume describes a different instance

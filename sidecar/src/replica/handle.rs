@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::heartbeat::{SkipFacts, State};
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -72,7 +73,7 @@ impl Handle {
 
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
-        let supported = self.log().supports_snapshots();
+        let supported = self.log().has(LogCapability::Snapshots);
         let has_altered_state = self.state.status.read().findings.has_altered_state;
         let is_intact = !has_altered_state && !self.history().lacks_write();
         let progress = self.state.status.progress();

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use decree_wire::document::skips;
 use decree_wire::heartbeat::{SkipFacts, Withheld};
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
-use decree_wire::settings::SUBSCRIPTIONS_LEVEL;
 use tokio::time::Instant;
 
 use super::delivery::report::Reporter;
@@ -172,7 +172,7 @@ impl Monitor {
             .log
             .settings
             .as_ref()
-            .is_some_and(|settings| settings.log.level() < SUBSCRIPTIONS_LEVEL)
+            .is_some_and(|settings| !settings.log.has(LogCapability::Subscriptions))
     }
 
     /// Whether the held command has been applied, once that is settled. The apply loop cannot run during this call, and

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::document::batch::BatchLimits;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
 use decree_wire::settings::ClassSettings;
@@ -39,16 +40,6 @@ impl Replica {
     /// # Errors
     /// If the directory is unusable, holds data that this build cannot read, or is already open.
     pub fn open(
-        config: Config,
-        log: Arc<dyn Log>,
-        app: Arc<dyn App>,
-        detector: Arc<dyn InstanceDetector>,
-    ) -> Result<(Self, Handle), Error> {
-        Self::open_with(config, log, app, detector, Wiring::default())
-    }
-
-    /// Like [`Self::open`], with features.
-    pub(crate) fn open_with(
         config: Config,
         log: Arc<dyn Log>,
         app: Arc<dyn App>,
@@ -126,6 +117,7 @@ impl Replica {
         );
         let report = Reporter::new(writers.dispatcher, writers.findings);
         let mut dispatcher = Dispatcher::new(&context, app.clone(), wiring.calls, report, recovered.attempts);
+        dispatcher.set_batch_limits(batch_limits(&context.config));
         dispatcher.failures.resume(recovered.intent.as_ref(), max_attempts)?;
         checks.replay.resume(recovered.contradictions, recovered.mismatch);
         checks.peers.resume(recovered.dispute);
@@ -147,6 +139,19 @@ impl Replica {
         };
         Ok((Self { apply_loop, monitor }, Handle::new(state, wiring.queues)))
     }
+}
+
+/// The configured limits of a batch, or one command if the pod's restart would lose the record of a failed batch. A poison
+/// command could then never be identified.
+fn batch_limits(config: &Config) -> Option<BatchLimits> {
+    let mut limits = config.batch?;
+    if config.restart == Restart::Pod {
+        tracing::warn!(
+            "batches are limited to one command, because the application's files outlive its container"
+        );
+        limits.max_commands = 1;
+    }
+    Some(limits)
 }
 
 /// What the journal says about the application's state. `keeps_files` tells that part of it outlives the application's

@@ -127,7 +127,6 @@ impl Status {
             compared: digests.and_then(|digests| digests.compared.as_deref()).map(copy),
             digest_generation,
             state_hash: if is_active { findings.state_hash.clone() } else { None },
-            has_rules: log.settings.as_ref().is_some_and(|settings| !settings.class.rules.is_empty()),
             shared: matches!(halts.halted, Some(Halted::Shared(_))) && findings.contradiction.is_none(),
             trouble: trouble.cloned().or_else(|| rebuild.as_ref().map(diagnosis::rebuilding)),
             suspicion: findings.suspicion.clone(),

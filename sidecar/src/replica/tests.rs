@@ -25,7 +25,6 @@ async fn a_backtest_does_not_follow_the_subscriptions() {
     let first = decider.decide(decider.identify(command(0, 0)), None);
     let mut settings = first.settings.log.clone();
     let class = first.role.class.clone();
-    settings.level = Some(decree_wire::PROTOCOL_LEVEL);
     settings
         .classes
         .entry(class)

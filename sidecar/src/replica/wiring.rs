@@ -16,7 +16,7 @@ use super::ports::snapshots::SnapshotAccess;
 
 /// The default is a replica without any feature.
 #[derive(Debug, Default)]
-pub(crate) struct Wiring {
+pub struct Wiring {
     pub(crate) options: Options,
     pub(crate) admission: Option<Arc<dyn Admission>>,
     pub(crate) calls: Option<Arc<dyn RecordedCalls>>,

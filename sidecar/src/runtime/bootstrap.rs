@@ -120,7 +120,7 @@ pub async fn run(
     checks.update(&agent, &class);
     let wiring = wiring::wire(&agent, &class, &locations, &log, &app, &checks);
     let (replica, barriers) =
-        open_with(&agent, &locations, &document, &class, dependencies, &live_config, wiring)?;
+        open_engine(&agent, &locations, &document, &class, dependencies, &live_config, wiring)?;
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
     // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
@@ -184,22 +184,24 @@ pub struct LiveConfig {
     pub skips: watch::Sender<Skips>,
 }
 
-/// Opens the replica and registers the engine with the agent. The caller must run both returned values.
+/// Opens a replica whose only features are events and subscriptions, and registers the engine with the agent. The
+/// caller must run both returned values.
 ///
 /// # Errors
 /// If the state directory is unusable.
 pub fn open(
     agent: &Agent,
     locations: &Locations,
-    (document, class): (&Document, &Class),
+    document: &Document,
+    class: &Class,
     dependencies: Dependencies,
     live_config: &LiveConfig,
 ) -> Result<(Replica, Barriers), Error> {
     let wiring = event_wiring(&agent.features().events, &agent.features().subscriptions);
-    open_with(agent, locations, document, class, dependencies, live_config, wiring)
+    open_engine(agent, locations, document, class, dependencies, live_config, wiring)
 }
 
-fn open_with(
+fn open_engine(
     agent: &Agent,
     locations: &Locations,
     document: &Document,
@@ -214,8 +216,7 @@ fn open_with(
     let traced = Arc::new(TracedApp::new(timed, features.tracing.clone()));
     let settings = replica_config(agent, document, class, locations, live_config);
     let queues = wiring.queues.clone();
-    let (replica, handle) = Replica::open_with(settings, log.clone(), traced.clone(), detector, wiring)?;
-    let replica = replica.with_batches(class.batch);
+    let (replica, handle) = Replica::open(settings, log.clone(), traced.clone(), detector, wiring)?;
     traced.watch(handle.progress());
     features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
@@ -339,6 +340,7 @@ fn replica_config(
         class: class.name.clone(),
         version: agent.pod().version,
         replicates: matches!(class.mode, Mode::Replicate { .. }),
+        batch: class.batch,
         restart: agent.pod().restart,
         pod: agent.pod().uid.clone(),
         state: locations.state.clone(),

@@ -80,7 +80,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         refused: known.and_then(|progress| progress.refused),
         comparison,
         skip,
-        needs_rules: agent.features().traffic.needs_rules(),
+        needs_rules: false,
         rollout: agent.features().handover.report().map(Box::new),
         subscriptions,
     }

@@ -87,7 +87,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     let class = agent.class().map(|class| class.name).unwrap_or_default();
     let group = agent.member().and_then(LocalMember::log).map(|log| log.view());
     let text =
-        agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
+        agent.metrics().encode(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
             if let Some(engine) = agent.engine() {
                 register_in_flight(registry, &engine.replica);
                 register_keyless(registry, &engine.replica);

@@ -55,7 +55,6 @@ pub use jwt::KeySet;
 use last_write::LastWrite;
 use pool::Destination;
 use relay::Relay;
-use rules::Cause;
 use upgrade::Tunnels;
 
 /// Connection limit of the proxy port, unless the open file limit is low.
@@ -213,9 +212,8 @@ impl Proxy {
                 false => self.check_exceptions(&parts, body, rules, &class.proxy).await?,
             };
             if !is_exempt {
-                let cause = if matches { Cause::Rule } else { Cause::Precaution };
                 // Boxed, so that reads do not allocate and copy this large future.
-                return Box::pin(self.order(parts, body, &class.proxy, jwt.as_deref(), cause)).await;
+                return Box::pin(self.order(parts, body, &class.proxy, jwt.as_deref())).await;
             }
             request = Request::from_parts(parts, body.into_body());
         }

@@ -128,20 +128,8 @@ impl Metrics {
         &self.raft
     }
 
-    /// Encodes all metrics as OpenMetrics text.
-    #[must_use]
+    /// Encodes these metrics, and those that `register_more` registers, as OpenMetrics text.
     pub fn encode(
-        &self,
-        engine: &str,
-        class: &str,
-        progress: Option<&Progress>,
-        group: Option<&View>,
-    ) -> String {
-        self.encode_with(engine, class, progress, group, |_| {})
-    }
-
-    /// Like [`Metrics::encode`], with the metrics that `register_more` registers.
-    pub(crate) fn encode_with(
         &self,
         engine: &str,
         class: &str,
@@ -380,7 +368,7 @@ mod tests {
             quorum_seen: None,
             mirrored: status::State { published: Some(9), taken: Some(4), stalled: None },
         };
-        let text = metrics.encode("shop/policy", "opa", Some(&progress), Some(&group));
+        let text = metrics.encode("shop/policy", "opa", Some(&progress), Some(&group), |_| {});
         for line in [
             r#"decree_proposals_total{engine="shop/policy",class="opa",result="applied"} 1"#,
             r#"kafka_consumer_lag{engine="shop/policy",class="opa"} 2"#,

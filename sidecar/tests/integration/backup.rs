@@ -66,7 +66,6 @@ fn importing(count: usize, first_position: u64, adjust: impl Fn(&mut Document)) 
     let mut members = Members::fixed(count, Durability::Quorum, |document| {
         let fixed = static_group(document);
         fixed.incarnation = Incarnation(format!("from-{first_position}"));
-        fixed.settings.level = Some(10);
         adjust(document);
     });
     members.extend("import", json!({"firstPosition": first_position}));
@@ -83,8 +82,6 @@ fn imported(count: usize, export: &Export, adjust: impl Fn(&mut Document)) -> Me
 }
 
 fn with_snapshots(document: &mut Document) {
-    let settings = &mut static_group(document).settings;
-    settings.level = settings.level.max(Some(4));
     document.features.snapshots = Some(serde_json::from_value(json!({"keep": 1})).unwrap());
 }
 

@@ -8,7 +8,7 @@ use decree_kafka::{Admin, Connection, NewTopic, PropagationWaiter, Record};
 use decree_wire::document::features::Events;
 use decree_wire::document::{Document, Kafka};
 use decree_wire::group::Durability;
-use decree_wire::settings::{EVENTS_LEVEL, EventSettings};
+use decree_wire::settings::EventSettings;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -38,7 +38,6 @@ impl Fixture {
             document.kafka = Some(serde_json::from_value::<Kafka>(kafka).unwrap());
             document.features.events = Some(topics.clone());
             let settings = &mut static_group(document).settings;
-            settings.level = Some(EVENTS_LEVEL);
             settings.events = Some(EventSettings::default());
             configure(document);
         });

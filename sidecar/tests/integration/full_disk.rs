@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::replica::Replica;
+use decree_sidecar::replica::{Replica, Wiring};
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
@@ -80,7 +80,13 @@ async fn child_sidecar() {
     let instance = std::env::var(INSTANCE).unwrap().parse().unwrap();
     let config = replica_config(&folder.join("disk/state"));
     let app = Arc::new(LineApp(folder.join("lines")));
-    let opened = Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(instance)));
+    let opened = Replica::open(
+        config,
+        Arc::new(log()),
+        app,
+        Arc::new(ScriptedDetector::new(instance)),
+        Wiring::default(),
+    );
     let result = async {
         let (replica, handle) = opened?;
         let mut progress = handle.progress();

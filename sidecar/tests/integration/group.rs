@@ -1,6 +1,7 @@
 //! Three sidecar processes on the Raft backend, without Kafka. All apply every acknowledged command once and
 //! in the same order, whichever member is killed.
 
+mod levels;
 mod member_list;
 
 use std::collections::BTreeSet;

@@ -20,7 +20,6 @@ use decree_wire::member::{
     Scan, Scanned, Settle, Timings, path,
 };
 use decree_wire::position::{Incarnation, Position};
-use decree_wire::settings::Settings;
 
 use crate::support::authority::{self, Authority, When};
 use crate::support::client::request;
@@ -63,7 +62,7 @@ impl Formation {
         })
     }
 
-    /// A ready group of one member, whose log allows snapshots. `configure` runs while the member is stopped.
+    /// A ready group of one member. `configure` runs while the member is stopped.
     fn of_one(configure: impl FnOnce(&mut member::Member)) -> Self {
         let mut group = Self::new(1);
         group.members.kill();
@@ -73,8 +72,7 @@ impl Formation {
         group.members.start();
         assert_eq!(group.initialize(0, &group.genesis(0, "one")).0, 200);
         group.leader(&[0]);
-        let settings = Settings { level: Some(4), ..member::settings() };
-        group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
+        group.operator.post(group.at(0), path::SETTINGS, &member::settings()).read::<Ordered>();
         group.members.until_ready();
         group
     }

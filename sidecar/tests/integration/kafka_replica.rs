@@ -14,7 +14,7 @@ use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::backend::kafka::{KafkaLog, Settings as LogSettings};
 use decree_sidecar::log::failures::BlockedOperations;
 use decree_sidecar::log::{Log, NewEntry};
-use decree_sidecar::replica::{Config, Handle, Progress, Replica, Resolution};
+use decree_sidecar::replica::{Config, Handle, Progress, Replica, Resolution, Wiring};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
@@ -71,7 +71,7 @@ impl Agent {
         let config = Config { expected: expected.subscribe(), ..replica_config(state) };
         let app = Arc::new(HttpApp::new(app_settings(port)));
         let detector = Arc::new(KernelDetector::new(port));
-        let (replica, handle) = Replica::open(config, log.clone(), app, detector).unwrap();
+        let (replica, handle) = Replica::open(config, log.clone(), app, detector, Wiring::default()).unwrap();
         let stop = CancellationToken::new();
         let run = replica.run(stop.clone());
         Self { handle, stop, task: tokio::spawn(async move { run.await.unwrap() }) }

@@ -11,7 +11,6 @@ use std::time::Duration;
 use decree_sidecar::proposal::MAX_PENDING;
 use decree_sidecar::runtime::fd_limit;
 use decree_wire::document::Mode;
-use decree_wire::settings::RECORDING_LEVEL;
 use serde_json::json;
 
 use crate::support::client::request;
@@ -148,7 +147,6 @@ fn calls_are_recorded_while_the_queue_is_full() {
         member.reconfigure(|document| {
             document.classes[0].mode = Mode::Apply { path: "/".into() };
             let settings = &mut static_group(document).settings;
-            settings.level = Some(RECORDING_LEVEL);
             settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["model".into()];
         });
         member.extend("upstreams", json!([model.upstream("model", Duration::from_secs(300))]));
@@ -274,24 +272,16 @@ fn enrichment_holds_no_slot_and_a_shed_request_makes_no_call() {
 
 #[test]
 fn without_the_queue_every_request_is_ordered_at_once() {
-    let engine =
-        Engine::start_without_defaults(1, |member| member.extend("overload", json!({"queue": false})));
+    let engine = Engine::start_with(1, |member| member.extend("overload", json!({"queue": false})));
     let _clients = engine.fill_window("hold");
     assert_eq!(engine.post("/hot", &[GIVE_UP], "late").status, 504);
     engine.apps[0].release();
     until("it is applied", || engine.apps[0].count("late") == 1);
 }
 
-/// An engine without `spec.overload`.
-fn at_level(level: u32) -> Engine {
-    Engine::start_without_defaults(1, |member| {
-        member.reconfigure(|document| static_group(document).settings.level = Some(level));
-    })
-}
-
 #[test]
 fn below_level_21_a_write_is_ordered_although_its_client_leaves() {
-    let engine = at_level(20);
+    let engine = Engine::start_at_level(20);
     let _held = engine.fill_window("hold");
     for n in 0..5 * WINDOW {
         let id = format!("left-{n}");
@@ -305,8 +295,8 @@ fn below_level_21_a_write_is_ordered_although_its_client_leaves() {
 }
 
 #[test]
-fn from_level_21_the_queue_is_on_by_default() {
-    let engine = at_level(21);
+fn the_queue_is_on_by_default() {
+    let engine = Engine::start();
     let _held = engine.fill_window("hold");
     assert_eq!(engine.post("/hot", &[GIVE_UP], "late").status, 429);
 }
@@ -323,8 +313,9 @@ fn the_window_allows_for_batches_only_if_the_replica_can_form_them() {
                 document.classes[0].mode = Mode::Apply { path: "/".into() };
                 document.classes[0].batch = Some(Default::default());
                 let settings = &mut static_group(document).settings;
-                settings.level = Some(RECORDING_LEVEL);
-                settings.classes.get_mut("a").unwrap().extensions.recorded.extend(recorded.map(String::from));
+                let extensions = &mut settings.classes.get_mut("a").unwrap().extensions;
+                extensions.omit_invalid_attributes = true;
+                extensions.recorded.extend(recorded.map(String::from));
             });
         });
         engine.member().application.set_paused(true);

@@ -12,7 +12,7 @@ mod kill;
 mod log;
 mod mirror;
 mod mirror_kafka;
-mod network;
+pub(crate) mod network;
 mod openraft_guards;
 mod pipelining;
 mod recover;

@@ -44,7 +44,7 @@ fn responses_and_failures_are_recorded_once_and_survive_a_snapshot() {
 }
 
 #[test]
-fn a_response_of_16_mib_is_recorded_at_the_new_level_and_survives_a_snapshot() {
+fn a_response_of_16_mib_is_recorded_and_survives_a_snapshot() {
     let mut class = Class::with_streams(3);
     let mut body = fixture::random(17 << 20);
     for (length, expected) in [((16 << 20) + 1, "urn:decree:problem:call-limit"), (16 << 20, "200 ")] {
@@ -163,10 +163,9 @@ fn an_only_replica_accepts_an_aborted_response_after_one_rebuild() {
 }
 
 #[test]
-fn redirects_are_followed_once_from_the_level_that_an_agent_asks_for() {
-    let mut class = Class::start(3);
+fn redirects_are_followed_once_after_an_old_log_has_risen() {
+    let mut class = Class::at_oldest_level(3);
     assert!(class.ask(0, "/moved?/random").body.starts_with("307 /random "));
-    assert!(class.members.all[0].trouble("CallsNotNormalized").is_some());
     let listed = class.mirror();
     let unlisted = class.mirror();
     class.upgrade(&listed);
@@ -192,8 +191,6 @@ fn redirects_are_followed_once_from_the_level_that_an_agent_asks_for() {
 #[test]
 fn a_routed_call_goes_only_to_the_origin_that_it_names_and_keeps_real_urls() {
     let mut class = Class::start(1);
-    // It makes the agent ask for the level, so that the upgrade can be awaited.
-    class.ask(0, "/moved?/random");
     let listed = class.mirror();
     let unlisted = class.mirror();
     class.upgrade(&listed);
@@ -227,9 +224,8 @@ fn a_routed_call_goes_only_to_the_origin_that_it_names_and_keeps_real_urls() {
 
 #[test]
 fn uploads_from_before_and_after_their_boundary_is_ignored_are_replayed_and_restored() {
-    let mut class = Class::start(3);
+    let mut class = Class::at_oldest_level(3);
     let earlier = class.ask(0, "/upload/fixed").body;
-    assert!(class.members.all[0].trouble("CallsNotNormalized").is_some());
     class.upgrade(&class.mirror());
     let later = class.ask(0, "/upload/random").body;
     assert_eq!((class.until_equal(), class.calls().len()), (vec![earlier, later], 2));

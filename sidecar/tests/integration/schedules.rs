@@ -16,7 +16,6 @@ fn scheduled(configure: impl Fn(&mut Document)) -> Members {
         settings.classes.get_mut("a").unwrap().extensions =
             serde_json::from_value(json!({"schedules": {"expire": schedule}})).unwrap();
         // IDs expire at once, so they cannot be what prevents a second command.
-        settings.level = Some(9);
         settings.dedup.window = 2;
         configure(document);
     });

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::{App, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::replica::Replica;
+use decree_sidecar::replica::{Replica, Wiring};
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +86,7 @@ fn log() -> MemoryLog {
 
 fn open(folder: &Path, log: MemoryLog, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::Handle) {
     let config = replica_config(&folder.join("state"));
-    Replica::open(config, Arc::new(log), app, Arc::new(ScriptedDetector::new(1))).unwrap()
+    Replica::open(config, Arc::new(log), app, Arc::new(ScriptedDetector::new(1)), Wiring::default()).unwrap()
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use std::time::Duration;
 use decree_sidecar::app::http::HttpApp;
 use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::replica::{Progress, Replica};
+use decree_sidecar::replica::{Progress, Replica, Wiring};
 use decree_wire::heartbeat::{CallsFor, State};
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::support::ports;
 use crate::support::process::child_test;
 use crate::support::replica::{app_settings, filled_log, replica_config};
-use crate::support::settings::log_settings;
+use crate::support::settings::{class_settings, log_settings};
 use crate::wait::{Deadline, until};
 
 const FOLDER: &str = "DECREE_TEST_SIGKILL_BOTH";
@@ -31,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Builds the same log for every sidecar run. Every third command is a duplicate.
 fn log() -> MemoryLog {
     let dedup = Dedup { window: 100_000, outcomes: 1_000, outcome_bytes: 1 << 20 };
-    let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
+    let class = ClassSettings { max_attempts: 1_000, ..class_settings() };
     let settings = Settings { dedup, classes: [("a".to_owned(), class)].into(), ..log_settings() };
     filled_log(settings, (0..COMMANDS).map(|n| if n % 3 == 2 { n - 1 } else { n }))
 }
@@ -87,7 +87,8 @@ async fn child_sidecar() {
     let config = replica_config(&folder.join("state"));
     let app = Arc::new(HttpApp::new(app_settings(port)));
     let (replica, handle) =
-        Replica::open(config, Arc::new(log()), app, Arc::new(KernelDetector::new(port))).unwrap();
+        Replica::open(config, Arc::new(log()), app, Arc::new(KernelDetector::new(port)), Wiring::default())
+            .unwrap();
     let stop = CancellationToken::new();
     let run = tokio::spawn(replica.run(stop));
     loop {

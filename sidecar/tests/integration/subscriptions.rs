@@ -37,11 +37,7 @@ fn signed_events_are_retried_unless_refused_and_a_full_backlog_stops_writes() {
     let mut responses: Vec<_> =
         attempts.iter().map(|attempt| (attempt.header("ce-id"), attempt.status)).collect();
     responses.dedup();
-    // This log's level cannot withdraw a refusal, so one counts only after the endpoint has accepted a later event.
-    assert_eq!(
-        responses,
-        [("id-0", 401), ("id-0", 204), ("id-1", 422), ("id-2", 204), ("id-1", 422), ("id-3", 204)]
-    );
+    assert_eq!(responses, [("id-0", 401), ("id-0", 204), ("id-1", 422), ("id-2", 204), ("id-3", 204)]);
     for attempt in &attempts {
         assert_eq!(
             ["authorization", "ce-specversion", "ce-type", "webhook-id"].map(|name| attempt.header(name)),

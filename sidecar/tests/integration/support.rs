@@ -16,6 +16,7 @@ pub(crate) mod issuer;
 pub(crate) mod kafka;
 pub(crate) mod member;
 pub(crate) mod model;
+pub(crate) mod old_log;
 pub(crate) mod operator;
 pub(crate) mod ports;
 pub(crate) mod process;

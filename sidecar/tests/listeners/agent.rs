@@ -221,7 +221,7 @@ impl Running {
             skips: watch::Sender::default(),
         };
         let (replica, barriers) =
-            open(&self.agent, &locations, (&document, &class), dependencies, &live_config).unwrap();
+            open(&self.agent, &locations, &document, &class, dependencies, &live_config).unwrap();
         let stop = self.stop.clone();
         tokio::spawn(async move { tokio::join!(Box::pin(replica.run(stop.clone())), barriers.run(stop)) });
     }

@@ -1,8 +1,6 @@
 //! Requests as ordinary clients send them: structured CloudEvents, forms, large bodies, short waits, and writes that
 //! the rules miss.
 
-use std::time::Duration;
-
 use axum::Router;
 use axum::routing::any;
 use decree_sidecar::app::scripted::ScriptedResponse;
@@ -10,13 +8,12 @@ use decree_sidecar::log::{Log, NewEntry};
 use decree_sidecar::runtime::heartbeat::heartbeat;
 use decree_wire::control::Control;
 use decree_wire::document::{Mode, Reads, Rule};
-use decree_wire::settings::{OutcomeRule, Settings};
+use decree_wire::settings::OutcomeRule;
 use http::StatusCode;
 use serde_json::json;
 
 use super::agent::{Running, serve_application, settings, start};
 use super::http::send;
-use crate::wait::eventually;
 
 const FORM: [(&str, &str); 1] = [("content-type", "application/x-www-form-urlencoded")];
 
@@ -63,23 +60,18 @@ async fn a_structured_event_is_applied_once() {
 }
 
 #[tokio::test]
-async fn the_first_form_post_waits_for_the_rules_and_form_ordering_can_be_disabled() {
+async fn only_the_status_of_a_precautionary_form_counts_and_form_ordering_can_be_disabled() {
     let (agent, url) = agent().await;
-    let operator = async {
-        eventually("the agent requests the rules", async || heartbeat(&agent.agent, 0).needs_rules).await;
-        let mut settings = Settings { level: Some(5), ..settings() };
-        let rule = OutcomeRule {
-            methods: vec!["PUT".into()],
-            path_prefix: "/v1/".into(),
-            digest: None,
-            final_statuses: vec![],
-        };
-        settings.classes.get_mut("a").unwrap().rules = vec![rule];
-        agent.log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
+    let mut settings = settings();
+    let rule = OutcomeRule {
+        methods: vec!["PUT".into()],
+        path_prefix: "/v1/".into(),
+        digest: None,
+        final_statuses: vec![],
     };
-    let (form, waited) =
-        tokio::join!(send("POST", &url, &FORM, "a"), tokio::time::timeout(Duration::from_secs(20), operator));
-    assert_eq!((waited, form.header("decree-position")), (Ok(()), Some("2")));
+    settings.classes.get_mut("a").unwrap().rules = vec![rule];
+    agent.log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
+    assert_eq!(send("POST", &url, &FORM, "a").await.header("decree-position"), Some("2"));
     let responses = heartbeat(&agent.agent, 0).comparison.responses.unwrap();
     assert_eq!((responses.fingerprints[0].status(), responses.fingerprints[0].body()), (200, 0));
 

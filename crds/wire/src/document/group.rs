@@ -2,15 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::PROTOCOL_LEVEL;
 use crate::file_state::exclusion_error;
 use crate::group::{Durability, Genesis};
 use crate::hook::{Capability, is_valid_generator};
 use crate::position::Incarnation;
-use crate::settings::{
-    ATTRIBUTES_LEVEL, BLOCKS_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings,
-    FIELD_ORDER_LEVEL, HANDOVER_LEVEL, HIGH_CONCURRENCY_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL,
-    SCHEDULES_LEVEL, SCRIPTS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
-};
+use crate::settings::{EngineSettings, Settings};
 use crate::subscription::path_error;
 
 /// Configuration of the Raft group formed by the engine's sidecars.
@@ -115,10 +112,11 @@ pub struct Fixed {
     pub incarnation: Incarnation,
     /// The members, all of them voters. The first one bootstraps the group.
     pub members: Vec<FixedMember>,
-    /// Content of the log's first settings entry.
+    /// Content of the log's first settings entry, which gets the newest protocol level. If these name a higher level than an
+    /// existing log has, a new leader appends them.
     pub settings: Settings,
-    /// Whether a new leader appends `settings` if the log's latest ones differ. All members must then have the
-    /// same configuration.
+    /// Whether a new leader appends `settings`, at the log's level, if the log's latest ones differ. All members must then
+    /// have the same configuration.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub update_settings: bool,
     /// When a command is acknowledged.
@@ -146,101 +144,6 @@ impl Group {
             }
         };
         check(!self.name.is_empty(), "group.name is empty");
-        if let Some(Fixed { settings, .. }) = &self.fixed {
-            check(
-                settings.totals.as_ref() == settings.enabled_totals(),
-                "group.fixed.settings.totals requires group.fixed.settings.level 3",
-            );
-            let engine = EngineSettings::decode(settings.classes.values());
-            for (name, schedule) in &engine.schedules {
-                check(settings.level() >= SCHEDULES_LEVEL, "schedules require group.fixed.settings.level 9");
-                for error in schedule.validation_errors() {
-                    check(false, &format!("schedule {name}: {error}"));
-                }
-            }
-            for error in &subscription_errors(settings) {
-                check(false, error);
-            }
-            for path in settings.classes.values().flat_map(|class| &class.extensions.snapshot_exclude) {
-                check(
-                    settings.level() >= BLOCKS_LEVEL,
-                    "snapshotExclude requires group.fixed.settings.level 21",
-                );
-                if let Some(error) = exclusion_error(path) {
-                    check(false, &format!("snapshotExclude: {path:?} {error}"));
-                }
-            }
-            let has_extensions = settings.classes.values().any(|class| !class.extensions.is_empty());
-            check(
-                !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
-                "a class's extensions require group.fixed.settings.level 8",
-            );
-            let mut hooks =
-                settings.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
-            check(
-                hooks.all(|hook| is_valid_generator(hook.generator, settings.level())),
-                "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11, or 4 with level 17, \
-                 or 5 with level 20, or 6 with level 21, or 7 with level 22",
-            );
-            let keyed = settings.classes.values().filter(|class| class.extensions.concurrency.is_some());
-            let mut hooks = keyed.filter_map(|class| class.extensions.deterministic.as_ref());
-            check(
-                hooks.all(|hook| Capability::TaskEntropy.is_in(hook.generator)),
-                "concurrency requires deterministic.generator 2, 4, 5, 6 or 7",
-            );
-            check(
-                settings.level() >= READ_ONLY_LEVEL || !engine.read_only,
-                "readOnly requires group.fixed.settings.level 10",
-            );
-            check(
-                settings.level() >= ATTRIBUTES_LEVEL
-                    || settings.classes.values().all(|class| !class.extensions.omit_invalid_attributes),
-                "omitInvalidAttributes requires group.fixed.settings.level 10",
-            );
-            check(
-                settings.level() >= FIELD_ORDER_LEVEL
-                    || settings.classes.values().all(|class| !class.extensions.ignore_field_order),
-                "ignoreFieldOrder requires group.fixed.settings.level 11",
-            );
-            check(
-                settings.level() >= STATE_IGNORE_LEVEL
-                    || settings.classes.values().all(|class| class.extensions.state_ignore.is_empty()),
-                "stateIgnore requires group.fixed.settings.level 11",
-            );
-            check(
-                settings.level() >= HANDOVER_LEVEL
-                    || settings.classes.values().all(|class| !class.extensions.handover),
-                "handover requires group.fixed.settings.level 12",
-            );
-            check(
-                settings.level() >= CONCURRENCY_LEVEL
-                    || settings.classes.values().all(|class| class.extensions.concurrency.is_none()),
-                "concurrency requires group.fixed.settings.level 13",
-            );
-            let mut keys =
-                settings.classes.values().filter_map(|class| class.extensions.concurrency.as_ref());
-            check(
-                settings.level() >= HIGH_CONCURRENCY_LEVEL || keys.clone().all(|keys| keys.extra() == 0),
-                "a concurrency above 128 requires group.fixed.settings.level 22",
-            );
-            check(
-                settings.level() >= SCRIPTS_LEVEL || keys.all(|keys| !keys.any_script),
-                "concurrency.anyScript requires group.fixed.settings.level 19",
-            );
-            check(
-                settings.level() >= RECORDING_LEVEL
-                    || settings.classes.values().all(|class| class.extensions.recorded.is_empty()),
-                "a class's recorded upstreams require group.fixed.settings.level 9",
-            );
-            check(
-                has_extensions
-                    || settings
-                        .classes
-                        .values()
-                        .all(|class| class.clone().at_level(settings.level()) == *class),
-                "rules, finalStatuses and digestGeneration require group.fixed.settings.level 5",
-            );
-        }
         check(self.heartbeat_interval_ms > 0, "group.heartbeatIntervalMs is 0");
         check(
             self.heartbeat_interval_ms.saturating_mul(3) <= self.election_timeout_ms,
@@ -273,9 +176,38 @@ impl Group {
                 "each address in group.fixed.members must be HOST:PORT",
             );
             check(self.genesis.is_none(), "group.genesis and group.fixed are mutually exclusive");
+            errors.extend(settings_errors(&fixed.settings));
         }
         errors
     }
+}
+
+fn settings_errors(settings: &Settings) -> Vec<String> {
+    let mut errors = subscription_errors(settings);
+    if settings.level() > PROTOCOL_LEVEL {
+        errors.push(format!(
+            "group.fixed.settings.level is above {PROTOCOL_LEVEL}; upgrade this sidecar first"
+        ));
+    }
+    for (name, schedule) in &EngineSettings::decode(settings.classes.values()).schedules {
+        errors.extend(schedule.validation_errors().iter().map(|error| format!("schedule {name}: {error}")));
+    }
+    let level = settings.lowest_written_level();
+    for extensions in settings.classes.values().map(|class| &class.extensions) {
+        for path in &extensions.snapshot_exclude {
+            errors.extend(exclusion_error(path).map(|error| format!("snapshotExclude: {path:?} {error}")));
+        }
+        let Some(generator) = extensions.deterministic.as_ref().map(|hook| hook.generator) else { continue };
+        if !is_valid_generator(generator, level) {
+            errors.push(format!(
+                "deterministic.generator: protocol level {level} has no generator {generator}"
+            ));
+        }
+        if extensions.concurrency.is_some() && !Capability::TaskEntropy.is_in(generator) {
+            errors.push("concurrency requires deterministic.generator 2 or later".into());
+        }
+    }
+    errors
 }
 
 fn subscription_errors(settings: &Settings) -> Vec<String> {
@@ -284,8 +216,6 @@ fn subscription_errors(settings: &Settings) -> Vec<String> {
         let is_unknown =
             subscription.class.as_ref().is_some_and(|class| !settings.classes.contains_key(class));
         let found = [
-            (settings.level() < SUBSCRIPTIONS_LEVEL)
-                .then_some("group.fixed.settings.level must be at least 14"),
             (all().filter(|(other, _)| *other == name).count() > 1)
                 .then_some("several classes use this name"),
             is_unknown.then_some("class must be in group.fixed.settings.classes"),
@@ -303,6 +233,8 @@ fn subscription_errors(settings: &Settings) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -315,7 +247,7 @@ mod tests {
         let group: Group = serde_json::from_str(text).unwrap();
         assert_eq!(group.validation_errors(), Vec::<String>::new());
         let keyed = r#"{"a":{"digest":"Outcome","maxAttempts":8,
-            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":129},
+            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":8},
                           "subscriptions":{"s":{"class":"b","statuses":[[299,200]]}}}}}"#;
         let bad = text
             .replace("a-1", "a-0")
@@ -330,12 +262,26 @@ mod tests {
             "electionTimeoutMs",
             "issuer",
             "generator 2",
-            "at least 14",
-            "above 128",
             "s: class must",
             "s: statuses",
         ] {
             assert!(errors.contains(part), "{errors}");
         }
+    }
+
+    #[test]
+    fn settings_are_checked_at_the_level_at_which_they_are_written() {
+        let errors = |level: Option<u32>, generator: u32| {
+            let extensions = json!({"deterministic": {"generator": generator}, "ignoreFieldOrder": true});
+            let settings = json!({
+                "engine": {"namespace": "a", "name": "b"}, "cluster": "c", "level": level, "totals": {},
+                "dedup": {"window": 1, "outcomes": 1, "outcomeBytes": 1},
+                "classes": {"a": {"digest": "Outcome", "maxAttempts": 8, "extensions": extensions}},
+            });
+            settings_errors(&serde_json::from_value(settings).unwrap()).join("; ")
+        };
+        assert_eq!([errors(None, 7), errors(Some(21), 5)], ["", ""]);
+        assert!(errors(None, 3).contains("level 22 has no generator 3"));
+        assert!(errors(Some(PROTOCOL_LEVEL + 1), 7).contains("upgrade this sidecar"));
     }
 }

@@ -16,6 +16,7 @@ pub mod leave;
 pub(crate) mod roster;
 pub(crate) mod static_group;
 mod static_plan;
+mod static_settings;
 
 /// Timeout for a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,6 @@
 //! Tests of several agents' calls on one in-memory log, on paused time.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use decree_wire::command::Command;
 use decree_wire::position::Incarnation;

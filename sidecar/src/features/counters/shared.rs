@@ -51,7 +51,7 @@ pub(crate) struct CrdtStatus {
     pub(super) redis_trouble: Option<String>,
     /// Why the disk is unusable or the totals cannot be appended.
     pub(super) trouble: Option<String>,
-    /// Why removed set members keep their fields.
+    /// Why the fields of removed set members cannot be deleted from Redis.
     pub(super) reclaim_trouble: Option<String>,
     /// Whether the log's settings enable totals records.
     pub(super) logged: bool,

@@ -1,7 +1,7 @@
 //! Everything that this agent knows about the counters and sets, and the limits on updates to them. No I/O.
 
 use decree_wire::crdt::{Fields, Kind, MAX_COUNT, ObjectId, Shards};
-use decree_wire::settings::RECLAIM_LEVEL;
+use decree_wire::level::LogCapability;
 
 use super::error::Error;
 
@@ -11,8 +11,6 @@ const MAX_OBJECTS: usize = 1000;
 const MAX_MEMBER_BYTES: usize = 256 << 10;
 /// Maximum number of fields in all sets, apart from those that reclaiming leaves.
 const MAX_SET_FIELDS: usize = 50_000;
-/// The number of removed additions at which an agent asks for the protocol level that reclaims them.
-const RECLAIM_AFTER: usize = 1000;
 
 /// A change to one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,12 +77,6 @@ impl View {
             self.reclaims = true;
             self.usage = None;
         }
-    }
-
-    /// Whether the sets have many removed members, or ranges that a log below the reclaiming level would ignore.
-    pub(super) fn needs_reclaiming(&self) -> bool {
-        let mut removed = self.shards.sets().flat_map(|(_, set)| set.removed_additions());
-        self.shards.sets().any(|(_, set)| has_ranges(set)) || removed.nth(RECLAIM_AFTER - 1).is_some()
     }
 
     /// The fields in `merged` that the view has reclaimed. It must have merged all of them.
@@ -155,7 +147,8 @@ impl View {
         if added.fields > 0 && usage.fields + added.fields > MAX_SET_FIELDS {
             return Err(Error::Limit(format!(
                 "the sets have reached their limit of {MAX_SET_FIELDS} fields, which includes removed members until \
-                 the log is at protocol level {RECLAIM_LEVEL}"
+                 the log is at protocol level {}",
+                LogCapability::SetReclamation.first_level()
             )));
         }
         usage.member_bytes += added.member_bytes;

@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use decree_wire::crdt::{Fields, Kind, ObjectId, Shards};
-use decree_wire::heartbeat::State;
-use decree_wire::settings::RECLAIM_LEVEL;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -275,14 +273,6 @@ impl Worker {
     }
 
     fn reclaim_trouble(&self) -> Option<String> {
-        let replica = &self.shared.log.get()?.replica;
-        let is_running = replica.with_progress(|progress| progress.state == State::Running);
-        if is_running && !replica.log().totals().reclaims && self.view.needs_reclaiming() {
-            return Some(format!(
-                "Removed set members keep their fields until the log is at protocol level {RECLAIM_LEVEL}. See \
-                 the condition ProtocolLevelHeld."
-            ));
-        }
         let error = self.delete_error.as_ref()?;
         Some(format!(
             "Cannot delete removed set members from Redis ({error}). Allow its user the command hdel."

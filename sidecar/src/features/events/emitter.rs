@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Events;
 use super::cursor::{CursorRecord, Meaning, Step};
-use super::records::has_invalid_attribute;
 use crate::protocol::cloud_event::CloudEvent;
 use crate::snapshot::manifest::Lineage;
 
@@ -274,9 +273,6 @@ impl Emitter<'_> {
                 return Some((records, applied.position, false));
             }
             let cloud_events = self.destination.origin.records(applied);
-            if cloud_events.iter().any(has_invalid_attribute) {
-                self.events.invalid_attributes().record_event();
-            }
             bytes += cloud_events.iter().map(CloudEvent::size).sum::<usize>();
             records.extend(
                 cloud_events.into_iter().map(|event| kafka_record(&self.destination.origin.class, event)),

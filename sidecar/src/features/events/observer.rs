@@ -19,7 +19,6 @@ impl Observer for Events {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
         let entry = &applied.entry;
         let level = entry.settings_after().log.level();
-        self.invalid_attributes().observe(level, entry.command());
         let before = entry.settings.log.events;
         let after = entry.settings_after().log.events;
         if before.or(after).is_some() {
@@ -29,9 +28,6 @@ impl Observer for Events {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
-        if let Some(current) = reset.current() {
-            self.invalid_attributes().observe(current.settings.log.level(), None);
-        }
         let next = reset.current().map_or(Position(0), |current| current.checkpoint.next());
         let mut outbox = self.outbox();
         outbox.restart(next, reset.current().and_then(|current| current.settings.log.events));

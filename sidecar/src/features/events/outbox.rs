@@ -322,14 +322,7 @@ pub(crate) mod tests {
             vec![("content-type".into(), content_type.into()), ("set-cookie".into(), "secret".into())];
         let outcome = Outcome { status: 200, headers, body: body.into(), omitted: None };
         let command = Command { traceparent: Some("00-a-b-01".into()), ..Command::default() };
-        AppliedCommand::new(
-            Position(position),
-            0,
-            decree_wire::settings::EVENTS_LEVEL,
-            identity,
-            &command,
-            &outcome,
-        )
+        AppliedCommand::new(Position(position), 0, decree_wire::PROTOCOL_LEVEL, identity, &command, &outcome)
     }
 
     fn fill(outbox: &mut Outbox, positions: std::ops::Range<u64>, bytes: usize) {

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use decree_wire::attributes::{
-    CONTENT_TYPE, RECORD_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, TYPE_OUTCOME, name,
-};
+use decree_wire::attributes::{CONTENT_TYPE, SPEC_VERSION, TRACEPARENT, TRACESTATE, TYPE_OUTCOME, name};
 use decree_wire::command::engine_source;
 use decree_wire::delivery::format_time;
+use decree_wire::level::LogCapability;
 use decree_wire::position::EngineName;
-use decree_wire::settings::ATTRIBUTES_LEVEL;
 use decree_wire::validity;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -120,9 +118,10 @@ impl Origin {
         }
         let mut records = Vec::with_capacity(events.len());
         let mut bytes = 0;
+        let omits_invalid = LogCapability::ValidEventAttributes.is_in(applied.level);
         for (index, event) in events.into_iter().enumerate() {
-            let (mut headers, data) = to_binary_mode(event, applied.level >= ATTRIBUTES_LEVEL)
-                .map_err(|why| format!("event {index}: {why}"))?;
+            let (mut headers, data) =
+                to_binary_mode(event, omits_invalid).map_err(|why| format!("event {index}: {why}"))?;
             headers.push_attribute("decreecommandid", &applied.identity.id);
             let record = self.record(applied, headers, Ok(data));
             bytes += self.class.len() + record.size();
@@ -166,14 +165,6 @@ impl Origin {
         record.headers.push_attribute("decreesha256", hex::encode(omitted.sha256));
         record
     }
-}
-
-/// Whether `record` has an attribute that is left out from [`ATTRIBUTES_LEVEL`] on.
-pub(super) fn has_invalid_attribute(record: &CloudEvent) -> bool {
-    record.headers.iter().any(|header| {
-        let value = String::from_utf8_lossy(header.value);
-        header.name.strip_prefix(RECORD_PREFIX).is_some_and(|name| !validity::is_valid(name, &value))
-    })
 }
 
 /// Whether the response claims to hold the application's own events.
@@ -340,16 +331,12 @@ mod tests {
 
     #[test]
     fn invalid_attributes_are_left_out_from_their_level_on() {
-        let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
-        let origin = Origin { engine, class: "opa".into() };
         let at = |level: u32, more: Value| {
             let batch = json!([event(&more)]).to_string();
             AppliedCommand { level, ..applied(7, BATCH_MEDIA_TYPE, batch) }
         };
         let before = at(9, json!({"time": "yesterday"}));
         assert_eq!(records(&before)[0]["ce_time"], "yesterday");
-        assert!(origin.records(&before).iter().any(has_invalid_attribute));
-        assert!(!origin.records(&applied(7, "text/plain", "yes")).iter().any(has_invalid_attribute));
         assert!(records(&at(9, json!({"tenant-id": 1})))[0].contains_key("ce_decreeerror"));
         let after = at(10, json!({"time": "yesterday", "tenant-id": 1, "region": "eu"}));
         assert_eq!(records(&after), records(&at(9, json!({"region": "eu"}))));

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
-use decree_wire::settings::EVENT_CONTROLS_LEVEL;
 use decree_wire::subscription::{Action, Request};
 use tokio::time::{sleep, timeout};
 
@@ -58,7 +58,8 @@ impl Requests<'_> {
             ));
         }
         let controls = active.controls.as_ref().ok_or_else(|| {
-            format!("this needs protocol level {EVENT_CONTROLS_LEVEL}. Raise it with the annotation decree.dev/protocol-level")
+            let level = LogCapability::EventControls.first_level();
+            format!("this needs protocol level {level}. ProtocolLevelPending says what the log waits for")
         })?;
         controls.check(action, active.next_event())?;
         match action {

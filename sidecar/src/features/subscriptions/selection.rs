@@ -2,7 +2,7 @@
 
 use decree_wire::attributes::name;
 use decree_wire::command::Command;
-use decree_wire::settings::EVENT_CONTROLS_LEVEL;
+use decree_wire::level::LogCapability;
 use decree_wire::subscription::Subscription;
 
 use crate::features::events::outbox::AppliedCommand;
@@ -37,7 +37,7 @@ impl<'a> CommandEvents<'a> {
         let mut events: Vec<_> =
             selected.map(|(index, content)| self.event(index, content.clone())).collect();
         if events.is_empty()
-            && self.applied.level >= EVENT_CONTROLS_LEVEL
+            && LogCapability::EventControls.is_in(self.applied.level)
             && let Some(why) = self.why_events_may_be_missing()
         {
             let mut report = self.event(0, self.origin.outcome(self.applied, Some(why.to_owned())));

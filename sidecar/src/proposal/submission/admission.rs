@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use decree_wire::command::Command;
 use decree_wire::heartbeat::State;
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
 use tokio::time::sleep_until;
 
@@ -15,9 +16,6 @@ use crate::proposal::write_gate::{self, WritePermit};
 use crate::proposal::{Proposer, Wait};
 use crate::telemetry::metrics::queue::Refusal;
 
-/// The protocol level from which the queue is on by default. It drops a request whose client leaves, and programs that
-/// were written before it may rely on such a request being ordered.
-const QUEUE_LEVEL: u32 = 21;
 /// The position assumed for a command that is not ordered yet, so that every recorded call counts as earlier.
 const AFTER_ALL: Position = Position(u64::MAX);
 
@@ -58,8 +56,8 @@ impl<'a> Submission<'a> {
             return Err(queue.refuse(Refusal::AsyncBacklog));
         }
         quota.admit(command)?;
-        let has_queue =
-            overload.map_or_else(|| replica.log().level() >= QUEUE_LEVEL, |overload| overload.queue);
+        let has_queue = overload
+            .map_or_else(|| replica.log().has(LogCapability::DefaultQueue), |overload| overload.queue);
         let has_default_wait = self.proxied.has_default_wait;
         let uses_reserve = self.proxied.uses_reserve;
         self.ticket = match self.wait {

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
-use decree_wire::settings::{EVENT_CONTROLS_LEVEL, SUBSCRIPTIONS_LEVEL, Settings};
+use decree_wire::settings::Settings;
 use decree_wire::subscription::Refusal;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +47,7 @@ pub(crate) struct ActiveSubscription {
     pub(crate) last_refusal: Option<Refusal>,
     /// The last entry that became a command.
     pub(crate) last_command: Option<Position>,
-    /// Set from [`EVENT_CONTROLS_LEVEL`] on.
+    /// Set once the log has [`LogCapability::EventControls`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) controls: Option<Controls>,
 }
@@ -149,7 +150,7 @@ impl Ledger {
 
     /// A subscription keeps its progress for as long as it keeps its name and its classes.
     fn adopt(&self, settings: &Settings, position: Position) -> Self {
-        if settings.level() < SUBSCRIPTIONS_LEVEL {
+        if !settings.has(LogCapability::Subscriptions) {
             return Self(Arc::default());
         }
         let mut adopted = BTreeMap::new();
@@ -164,7 +165,7 @@ impl Ledger {
                     cursor: Cursor::at(position),
                     ..ActiveSubscription::default()
                 });
-                if settings.level() >= EVENT_CONTROLS_LEVEL {
+                if settings.has(LogCapability::EventControls) {
                     active.controls.get_or_insert_with(|| Controls::new(position));
                 }
                 let path = wanted.path.clone();

@@ -5,7 +5,8 @@
 //! No replay can produce these events after the activation, so every agent that restores the snapshot queues them
 //! again.
 
-use decree_wire::settings::{RESYNC_LEVEL, Settings};
+use decree_wire::level::LogCapability;
+use decree_wire::settings::Settings;
 
 use crate::protocol::revisions::StoredRevisions;
 use crate::replica::context::Context;
@@ -23,7 +24,7 @@ pub(super) async fn save(
     staging: &Staging,
 ) -> Result<Option<Part>, Error> {
     let (Some(_), Some(StoredRevisions { revisions, .. })) = (id.origin_of, stored) else { return Ok(None) };
-    let follows_resync = settings.level() >= RESYNC_LEVEL
+    let follows_resync = settings.has(LogCapability::ConfirmedResyncs)
         && revisions.resynced.as_ref().is_some_and(|resynced| resynced.position == id.position);
     if revisions.tentative_resync().is_none() && !follows_resync {
         return Ok(None);

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::Trouble;
+use decree_wire::level::LogCapability;
 use decree_wire::position::{EngineName, Position};
-use decree_wire::settings::{DigestOf, REFUSALS_LEVEL};
+use decree_wire::settings::DigestOf;
 use http::StatusCode;
 use tokio::sync::watch;
 
@@ -117,7 +118,8 @@ impl Observer for ReplayCheck {
         } else if let Some(Note { agent, content: Content::History(record), .. }) = &applied.note {
             let skips = entry.settings.skips_up_to(&self.skips.borrow(), record.last);
             // Without a command, later ones can get other responses.
-            let checks_refusals = entry.settings.log.level() >= REFUSALS_LEVEL && skips == record.skips;
+            let checks_refusals =
+                entry.settings.log.has(LogCapability::RefusalChecks) && skips == record.skips;
             self.history.write().refusals_from =
                 if checks_refusals { self.admission.applied_from() } else { None };
             self.compare(record, agent, skips)?;

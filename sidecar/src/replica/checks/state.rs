@@ -14,8 +14,8 @@ use decree_wire::comparison::StateHash;
 use decree_wire::file_state;
 use decree_wire::heartbeat::reason;
 use decree_wire::hook::Capability;
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
-use decree_wire::settings::{INDEXES_LEVEL, PACING_LEVEL};
 use tokio::time::Instant;
 
 use super::check::{Check, Checked, Earlier, Occasion, Transition};
@@ -69,7 +69,7 @@ pub(crate) struct StateChecks {
     ignored: Ignored,
     /// The paths that snapshots of a volume lack.
     excluded: Vec<String>,
-    /// The log's level. Older sidecars drop a hash that arrives late.
+    /// The log's protocol level.
     level: u32,
     /// The check whose result is outstanding, unless that no longer counts.
     open: Option<OpenCheck>,
@@ -218,11 +218,12 @@ impl StateChecks {
         let excluded = &settings.class.extensions.snapshot_exclude;
         let level = settings.log.level();
         let earlier_level = std::mem::replace(&mut self.level, level);
+        let indexes = LogCapability::UnhashedIndexes;
         let rules = if (self.ignored.field_order, &self.ignored.pointers, &self.excluded)
             != (field_order, pointers, excluded)
         {
             NewRules::OfClass
-        } else if (earlier_level < INDEXES_LEVEL) != (level < INDEXES_LEVEL) && self.files().is_some() {
+        } else if indexes.is_in(earlier_level) != indexes.is_in(level) && self.files().is_some() {
             NewRules::OfLevel
         } else {
             return None;
@@ -263,7 +264,7 @@ impl StateChecks {
     }
 
     pub(super) fn is_paced(&self) -> bool {
-        self.level >= PACING_LEVEL
+        LogCapability::Pacing.is_in(self.level)
     }
 
     /// Whether a check would have to wait for earlier work.

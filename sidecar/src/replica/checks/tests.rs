@@ -10,7 +10,7 @@ use decree_wire::entry::Body;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::EngineName;
 use decree_wire::probe::Restart;
-use decree_wire::settings::{Dedup, PACING_LEVEL};
+use decree_wire::settings::Dedup;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
@@ -97,6 +97,7 @@ impl Agent {
             class: "a".into(),
             version: 1,
             replicates: false,
+            batch: None,
             restart: Restart::Container,
             pod: "a-0".into(),
             state: state.path().into(),
@@ -177,7 +178,6 @@ impl Agent {
     /// Applies settings with these pointers in `stateCheckIgnore`.
     fn ignore(&mut self, pointers: &[String]) {
         let mut settings = self.apply(None, None, None).entry.settings.log.clone();
-        settings.level = Some(PACING_LEVEL);
         settings.classes.entry("a".into()).or_default().extensions.state_ignore = pointers.into();
         self.apply(Some(Body::Control(Control::Settings(settings))), None, None);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use decree_wire::comparison::ResponseFingerprint;
-use decree_wire::event_stream::COMMENTS_LEVEL;
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
 
 use super::decision::Decided;
@@ -51,7 +51,7 @@ impl Applied {
             } else {
                 let ignored = class.ignored_fields(command);
                 let ignores_order = class.extensions.ignore_field_order;
-                let ignores_comments = entry.settings.log.level() >= COMMENTS_LEVEL;
+                let ignores_comments = entry.settings.log.has(LogCapability::UnhashedComments);
                 let uncommented = if ignores_comments { outcome.without_comments() } else { None };
                 let outcome = uncommented.as_ref().unwrap_or(outcome);
                 response = chain.add_outcome(position, outcome, coverage, ignored, ignores_order);

@@ -11,10 +11,9 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::hook::{command_generator, encode_entropy};
 use decree_wire::key::{Concurrency, Key, NoKey};
+use decree_wire::level::LogCapability;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{
-    ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, STREAMED_CALLS_LEVEL, Settings,
-};
+use decree_wire::settings::{ClassSettings, EngineSettings, Settings};
 use decree_wire::{ancestor, record, validity};
 
 use super::idempotent::idempotent;
@@ -224,8 +223,8 @@ impl Decided {
             upstreams: &self.settings.class.extensions.recorded,
             routed: Some(&self.settings.class.extensions.routed),
             streamed: &self.settings.class.extensions.streamed,
-            normalizes: self.settings.log.level() >= NORMALIZED_CALLS_LEVEL,
-            batches_notes: self.settings.log.level() >= STREAMED_CALLS_LEVEL,
+            normalizes: self.settings.log.has(LogCapability::NormalizedCalls),
+            batches_notes: self.settings.log.has(LogCapability::BatchedCallNotes),
             is_proposed_by_class: self.is_proposed_by_class,
             requires_mark: self.settings.class.extensions.concurrency.is_some(),
             has_key: self.key.is_some(),

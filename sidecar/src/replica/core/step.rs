@@ -7,8 +7,9 @@ use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::Trouble;
+use decree_wire::level::LogCapability;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{EngineSettings, EventSettings, SNAPSHOT_LEVEL, Settings};
+use decree_wire::settings::{EngineSettings, EventSettings, Settings};
 
 use crate::replica::diagnosis;
 
@@ -85,8 +86,7 @@ pub(super) fn step(
         Body::Control(Control::Settings(settings)) => {
             Action::HaltAll(diagnosis::foreign(settings, context.engine))
         }
-        Body::Control(Control::Snapshot(_)) if context.settings.level() < SNAPSHOT_LEVEL => {
-            // Older sidecars halt here too.
+        Body::Control(Control::Snapshot(_)) if !context.settings.has(LogCapability::Snapshots) => {
             Action::Halt(diagnosis::unknown_control(
                 entry.position,
                 "snapshot",
@@ -196,22 +196,15 @@ mod tests {
     use decree_wire::control::Barrier;
 
     use super::*;
+    use crate::util::test_settings;
 
     fn engine() -> EngineName {
         EngineName { namespace: "shop".into(), name: "policy".into() }
     }
 
     fn settings() -> Settings {
-        Settings {
-            engine: engine(),
-            cluster: "c".into(),
-            version: None,
-            level: None,
-            totals: None,
-            events: None,
-            dedup: decree_wire::settings::Dedup { window: 10, outcomes: 5, outcome_bytes: 100 },
-            classes: [].into(),
-        }
+        let dedup = decree_wire::settings::Dedup { window: 10, outcomes: 5, outcome_bytes: 100 };
+        Settings { dedup, ..test_settings::settings(&[]) }
     }
 
     fn decide(body: Body, found: Option<(Position, Fingerprint)>, replicates: bool) -> Action {

@@ -6,7 +6,7 @@ use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::{Place, Skips};
 use decree_wire::entry::Entry;
 use decree_wire::position::{EngineName, Incarnation};
-use decree_wire::settings::{Dedup, SNAPSHOT_LEVEL, Settings};
+use decree_wire::settings::{Dedup, Settings};
 use decree_wire::snapshot::{SnapshotEntry, Step};
 
 use super::decision::{ActiveSettings, LogState, Role};
@@ -14,19 +14,19 @@ use super::*;
 use crate::log::EntryFingerprint;
 use crate::replica::schema::{Attempts, ReplayTarget};
 use crate::snapshot::manifest::Lineage;
+use crate::util::test_settings;
 
 pub(crate) fn decider(dedup: Dedup, floor: Position) -> Decider {
-    let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
-    let settings = Settings {
-        engine: engine.clone(),
-        cluster: "c".into(),
-        version: None,
-        level: Some(SNAPSHOT_LEVEL),
-        totals: None,
-        events: None,
-        dedup,
-        classes: [].into(),
-    };
+    decider_from(Settings { dedup, ..test_settings::settings(&["a"]) }, floor)
+}
+
+/// A decider whose log begins at an older protocol level.
+pub(super) fn decider_at(level: u32) -> Decider {
+    decider_from(Settings { level: Some(level), ..test_settings::settings(&[]) }, Position(0))
+}
+
+fn decider_from(settings: Settings, floor: Position) -> Decider {
+    let engine = settings.engine.clone();
     let lineage = Lineage { incarnation: Incarnation("i".into()), ancestors: Vec::new() };
     let role = Role { engine, class: "a".into(), version: 1, replicates: false, lineage };
     Decider::new(role, LogState { floor, ..LogState::initial(ActiveSettings::new(settings, "a")) })
@@ -260,7 +260,7 @@ fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
 fn extensions_entry(position: u64, extensions: serde_json::Value) -> StoredEntry {
     let rules = serde_json::json!([{"methods": ["POST"], "pathPrefix": "/"}]);
     let settings = serde_json::json!({
-        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 13, "dedup": Dedup::default(),
+        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": decree_wire::PROTOCOL_LEVEL, "dedup": Dedup::default(),
         "classes": {"a": {"digest": "Outcome", "maxAttempts": 8, "rules": rules, "extensions": extensions}},
     });
     entry(position, Body::Control(Control::decode("settings", settings.to_string().as_bytes())))
@@ -322,18 +322,10 @@ fn ignored_fields_do_not_change_the_digest_but_others_do() {
     assert_ne!(digest(r#"{"fee": 1, "elapsed": 5}"#), digest(r#"{"fee": 2, "elapsed": 5}"#));
 }
 
-/// The settings of [`decider`] at level 10, with one class.
+/// The settings of [`decider`], with a window of 8.
 pub(super) fn settings_entry(position: u64, change: impl FnOnce(&mut Settings)) -> StoredEntry {
-    let mut settings = Settings {
-        engine: EngineName { namespace: "shop".into(), name: "policy".into() },
-        cluster: "c".into(),
-        version: None,
-        level: Some(10),
-        totals: None,
-        events: None,
-        dedup: Dedup { window: 8, ..Dedup::default() },
-        classes: [("a".into(), Default::default())].into(),
-    };
+    let dedup = Dedup { window: 8, ..Dedup::default() };
+    let mut settings = Settings { dedup, ..test_settings::settings(&["a"]) };
     change(&mut settings);
     entry(position, Body::Control(Control::Settings(settings)))
 }

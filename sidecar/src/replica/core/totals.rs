@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use decree_wire::command::{Command, Request};
 use decree_wire::crdt::{Shards, TotalsRecord};
-use decree_wire::settings::{Deliver, RECLAIM_LEVEL, Settings, TotalsSettings};
+use decree_wire::level::LogCapability;
+use decree_wire::settings::{Deliver, Settings, TotalsSettings};
 use decree_wire::shown::truncate;
 use serde::{Deserialize, Serialize};
 
@@ -44,7 +45,7 @@ pub(super) fn merge(
         .map_err(|error| format!("the totals record is invalid: {}", truncate(&error.to_string())))?;
     let mut shards = before.shards.clone();
     shards.merge(&record.shards);
-    if log.level() >= RECLAIM_LEVEL {
+    if log.has(LogCapability::SetReclamation) {
         shards.reclaim();
     }
     Ok(AppliedTotals { shards, settings: Some(settings.clone()), log_time })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use decree_wire::command::Command;
 use decree_wire::hook::route::Routes;
 use decree_wire::key::Key;
-use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
+use decree_wire::level::LogCapability;
 use tokio::sync::watch;
 
 use crate::replica::core::decision::ActiveSettings;
@@ -85,7 +85,7 @@ impl LogView<'_> {
         LogTotals {
             applied: Arc::clone(&facts.totals),
             enabled: settings.and_then(|settings| settings.enabled_totals()).cloned(),
-            reclaims: settings.is_some_and(|settings| settings.level() >= RECLAIM_LEVEL),
+            reclaims: settings.is_some_and(|settings| settings.has(LogCapability::SetReclamation)),
         }
     }
 
@@ -110,18 +110,13 @@ impl LogView<'_> {
         self.settings().is_some_and(|settings| settings.engine.read_only)
     }
 
-    /// The log's protocol level, as far as the replica has read.
-    pub(crate) fn level(&self) -> u32 {
+    /// The log's protocol level, as far as the replica has read. `None` before the first settings.
+    pub(crate) fn level(&self) -> Option<u32> {
         self.state.status.read().log.level
     }
 
-    /// Whether the log has reached [`NORMALIZED_CALLS_LEVEL`], as far as the replica has read.
-    pub(crate) fn normalizes_calls(&self) -> bool {
-        self.state.status.read().log.level >= NORMALIZED_CALLS_LEVEL
-    }
-
-    /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.
-    pub(crate) fn supports_snapshots(&self) -> bool {
-        self.state.status.read().log.level >= SNAPSHOT_LEVEL
+    /// Whether the log has `capability`, as far as the replica has read.
+    pub(crate) fn has(&self, capability: LogCapability) -> bool {
+        self.level().is_some_and(|level| capability.is_in(level))
     }
 }

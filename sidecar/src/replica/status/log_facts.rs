@@ -16,7 +16,7 @@ use crate::scale::Scale;
 pub(crate) struct LogFacts {
     pub(crate) settings: Option<Arc<ActiveSettings>>,
     /// The highest protocol level seen. A replay does not lower it.
-    pub(crate) level: u32,
+    pub(crate) level: Option<u32>,
     pub(crate) scale: Scale,
     pub(crate) totals: Arc<AppliedTotals>,
     pub(crate) schedules: watch::Sender<Arc<ActiveSchedules>>,
@@ -28,7 +28,7 @@ pub(crate) struct LogFacts {
 
 impl LogFacts {
     pub(crate) fn set_settings(&mut self, settings: &Arc<ActiveSettings>) {
-        self.level = self.level.max(settings.log.level());
+        self.level = self.level.max(Some(settings.log.level()));
         self.scale
             .set_concurrency(settings.class.extensions.concurrency.as_ref().map_or(0, |keys| keys.limit));
         self.settings = Some(Arc::clone(settings));

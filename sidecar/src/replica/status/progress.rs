@@ -42,8 +42,6 @@ pub struct Progress {
     pub digest_generation: u64,
     /// The result of the last state check, if any.
     pub state_hash: Option<StateHash>,
-    /// Whether the settings at this position say how each rule's outcomes are treated.
-    pub has_rules: bool,
     /// The halt affects every agent alike, and the application's state is still consistent with the log.
     pub shared: bool,
     /// Why the replica is halted, waiting or disconnected.

@@ -197,7 +197,8 @@ async fn run_member(
         match formation {
             Some(formation) => {
                 let configured = || agent.document()?.group.as_ref()?.fixed.clone();
-                Box::pin(formation.run(configured, stop)).await;
+                let log_level = || agent.engine()?.replica.log().level();
+                Box::pin(formation.run(configured, log_level, stop)).await;
                 keep_quorum(agent).await;
             }
             None => stop.cancelled().await,

@@ -7,7 +7,7 @@ use decree_wire::command::{Command, Request};
 use decree_wire::control::Control;
 use decree_wire::document::{Class, Document, Mode, Reads};
 use decree_wire::position::EngineName;
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use decree_wire::settings::Settings;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -22,6 +22,7 @@ use crate::protocol::note::HistoryRecord;
 use crate::runtime::bootstrap::{Dependencies, LiveConfig, open};
 use crate::telemetry::metrics::Metrics;
 use crate::util::buffer::BufferPool;
+use crate::util::test_settings;
 
 const CLASS: &str = "a";
 const CLUSTER: &str = "c";
@@ -43,7 +44,7 @@ fn document() -> Document {
         proxy: Default::default(),
     };
     Document {
-        level: 1,
+        level: decree_wire::PROTOCOL_LEVEL,
         engine: engine(),
         cluster: CLUSTER.into(),
         group: None,
@@ -56,16 +57,8 @@ fn document() -> Document {
 }
 
 async fn new_log() -> MemoryLog {
-    let settings = Settings {
-        engine: engine(),
-        cluster: CLUSTER.into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
-        classes: [(CLASS.to_owned(), ClassSettings::default())].into(),
-    };
+    let settings =
+        Settings { engine: engine(), cluster: CLUSTER.into(), ..test_settings::settings(&[CLASS]) };
     let log = MemoryLog::new();
     log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
     log
@@ -114,7 +107,7 @@ impl Pod {
             skips: watch::Sender::default(),
         };
         let (replica, _) =
-            open(&agent, &places, (&document, &document.classes[0]), dependencies, &live_config).unwrap();
+            open(&agent, &places, &document, &document.classes[0], dependencies, &live_config).unwrap();
         let stop = CancellationToken::new();
         tokio::spawn(Box::pin(replica.run(stop.clone())));
         let checked = agent.clone();

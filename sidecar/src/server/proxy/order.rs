@@ -1,26 +1,22 @@
 //! Orders a replicated request: authorizes it, proposes it as a command and returns the application's response.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use decree_wire::attributes::header::DROPPED_HEADERS;
 use decree_wire::command::Command;
-use decree_wire::document::Document;
 use decree_wire::document::proxy::Proxy as Settings;
 use decree_wire::record::{MAX_OWN_HEADER_BYTES, MAX_TARGET};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
 use tokio::sync::oneshot;
-use tokio::time::timeout_at;
 
 use super::authorize::{self, Decision};
 use super::last_write::{Issuer, LastWrite};
 use super::pool::Destination;
 use super::relay::Accepted;
 use super::relayed::Relayed;
-use super::rules::Cause;
 use super::{
     Proxy, capture, cors, credentials, denial, enrichments, forward, forwarded_for, streamed, upgrade,
 };
@@ -39,8 +35,6 @@ use crate::server::response::respond;
 const ASSURED_HEADER_BYTES: usize = 12 << 10;
 /// What a record's own limit on headers must also cover, such as the ID and the trace context.
 const ATTRIBUTE_BYTES: usize = 3 << 10;
-/// How long after an agent's first precautionary form such forms wait for the rules to reach the log.
-const RULES_TIMEOUT: Duration = Duration::from_secs(10);
 const SIZE_ADVICE: &str = "raise agents[].replicate.maxBodySize (at most 16Mi), or send less data";
 
 impl Proxy {
@@ -50,7 +44,6 @@ impl Proxy {
         body: RequestBody,
         settings: &Settings,
         jwt: Option<&LoadedJwt>,
-        cause: Cause,
     ) -> Result<Response, Problem> {
         if upgrade::is_websocket(&parts.headers) || forward::is_grpc(&parts) {
             return Err(upgrade::unsupported(
@@ -93,9 +86,6 @@ impl Proxy {
         // The address must not be appended again if the request is forwarded after all.
         parts.extensions.remove::<Client>();
         let buffered = self.buffer(body, settings).await?;
-        if cause == Cause::Precaution {
-            self.wait_for_rules(&engine).await;
-        }
         // The drain may have finished while the body was read. This agent would never apply a command
         // proposed now.
         self.agent.accepts(ProposalListener::Service)?;
@@ -215,20 +205,6 @@ impl Proxy {
         }
         let response = if parts.method == Method::HEAD { without_length(response) } else { response };
         self.budget.reserve_response(response).await
-    }
-
-    /// Waits until the log's settings have the rules, without which a precautionary form adds its whole response
-    /// to the digest. The operator may hold them back, because they rule out a rollback, so only the first forms wait.
-    async fn wait_for_rules(&self, engine: &Engine) {
-        let mut progress = engine.replica.progress();
-        let is_static =
-            |document: &Document| document.group.as_ref().is_some_and(|group| group.fixed.is_some());
-        if progress.borrow().has_rules || self.agent.document().is_some_and(|document| is_static(&document)) {
-            return;
-        }
-        let deadline = self.agent.features().traffic.request_rules() + RULES_TIMEOUT;
-        // After the deadline the form is ordered anyway, because it may be a write.
-        let _ = timeout_at(deadline, progress.wait_for(|progress| progress.has_rules)).await;
     }
 }
 

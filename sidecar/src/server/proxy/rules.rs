@@ -19,15 +19,6 @@ use crate::util::METHOD_OVERRIDES;
 /// The method override parameter in a query string or form body.
 const METHOD_PARAMETER: &str = "_method";
 
-/// Why a request is ordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
-    /// A rule matches it.
-    Rule,
-    /// It is a form whose body might override its method.
-    Precaution,
-}
-
 /// Whether the request is a form whose path matches a rule. Its body could override the method with any other, but
 /// routing happens before the body is read.
 pub(super) fn matches_as_form(rules: &[Rule], method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {

@@ -3,7 +3,6 @@
 use decree_wire::document::{Class, Document};
 use decree_wire::group::Durability;
 use decree_wire::position::Incarnation;
-use decree_wire::settings::CLASSES_LEVEL;
 use serde_json::{from_value, json};
 
 use super::{Export, apply, export, import, request_snapshot, with_snapshots};
@@ -17,7 +16,6 @@ const TICK: &str = "0";
 fn members(adjust: impl Fn(&mut Document)) -> Members {
     let mut members = Members::fixed(2, Durability::Quorum, |document| {
         let fixed = static_group(document);
-        fixed.settings.level = Some(CLASSES_LEVEL);
         fixed.update_settings = true;
         let tick =
             json!({"timetable": {"cron": "* * * * * *"}, "method": "POST", "path": "/tick", "body": TICK});

@@ -3,29 +3,20 @@
 use std::io::BufReader;
 use std::net::TcpStream;
 
-use decree_wire::settings::RECLAIM_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{configured, send, until_connected, until_delivered};
 use crate::support::cpu;
 use crate::support::member::{Member, Members};
+use crate::support::old_log;
 use crate::support::redis::Redis;
 use crate::wait::until;
 
 const KEY: &str = "decree:shop:policy:set:s";
 const INDEX: &str = "decree:shop:policy:objects";
 
-/// Makes the leader raise the log's level after the next start, as the operator would.
-fn raise_level(group: &Members) {
-    for member in &group.all {
-        member.reconfigure_group(|group| group.fixed.as_mut().unwrap().settings.level = Some(RECLAIM_LEVEL));
-    }
-}
-
 fn reclaiming_agents(count: usize, redis: &Redis) -> Members {
-    let group = configured(count, &json!({"url": redis.url()}));
-    raise_level(&group);
-    let mut group = group.running();
+    let mut group = configured(count, &json!({"url": redis.url()})).running();
     until_connected(&group);
     until_members(&mut group, None);
     group
@@ -102,9 +93,11 @@ fn a_set_at_the_limit_recovers_once_the_level_is_raised() {
     redis.cli(&["EVAL", fill, "1", KEY]);
     redis.cli(&["HSET", KEY, "+old:kept", "1"]);
     redis.cli(&["SADD", INDEX, "set:s"]);
-    let mut group = configured(1, &json!({"url": redis.url()})).running();
+    let group = configured(1, &json!({"url": redis.url()}));
+    old_log::start_at(&group, 3);
+    let mut group = group.running();
     until_members(&mut group, Some(&["kept"]));
-    until("the agent asks for the level", || group.all[0].trouble("SetsNotReclaimed").is_some());
+    until("the old level is reported", || group.all[0].trouble("ProtocolLevelPending").is_some());
     assert_eq!(update(&group.all[0], "PUT", "7"), 409);
 
     // With this much data, a round trip of more than a second is not an outage.
@@ -112,14 +105,14 @@ fn a_set_at_the_limit_recovers_once_the_level_is_raised() {
     assert_eq!(group.all[0].call("GET", "/v1/counters/n", "").json()["stale"], false);
 
     group.all[0].kill();
-    raise_level(&group);
+    old_log::name_newest_level(&group);
     group.start();
     until("the set accepts a member", || {
         !group.all[0].heal() && matches!(update(&group.all[0], "PUT", "7"), 202 | 204)
     });
     until_members(&mut group, Some(&["7", "kept"]));
     until_fields(&group, &redis, 25_002);
-    assert_eq!(group.all[0].trouble("SetsNotReclaimed"), None);
+    assert_eq!(group.all[0].trouble("ProtocolLevelPending"), None);
 
     // The old agent returns with its additions, and with one that it never shared.
     redis.cli(&["HSET", KEY, "+old:8", "1", "+old:9", "2"]);
@@ -133,7 +126,7 @@ fn a_redis_user_that_may_not_delete_keeps_working_and_is_reported() {
     let mut group = reclaiming_agents(1, &redis);
     assert_eq!([update(&group.all[0], "PUT", "a"), update(&group.all[0], "DELETE", "a")], [204, 204]);
     until("the agent reports it", || {
-        group.all[0].trouble("SetsNotReclaimed").is_some_and(|why| why.contains("hdel"))
+        group.all[0].trouble("RedisUnavailable").is_some_and(|why| why.contains("hdel"))
     });
     assert_eq!(update(&group.all[0], "PUT", "b"), 204);
     until_members(&mut group, Some(&["b"]));

@@ -1,7 +1,6 @@
 //! A standalone group follows edits of its list of members, and reports its health without the operator.
 
 use decree_wire::document::group::FixedMember;
-use decree_wire::group::Durability;
 
 use crate::support::authority::{When, peer};
 use crate::support::member::{Member, Members, static_group};
@@ -131,9 +130,7 @@ fn a_certificate_that_expires_soon_is_reported_until_it_is_replaced() {
 
 #[test]
 fn a_dispute_is_reported_until_the_application_is_rebuilt() {
-    let members =
-        Members::fixed(3, Durability::Quorum, |document| static_group(document).settings.level = Some(20));
-    let mut members = members.running();
+    let mut members = Members::new(3).running();
     members.all[2].application.diverge();
     members.all[0].commit("first", "first");
     until_some("the report", || members.all[2].trouble("Disputed"));

@@ -7,7 +7,6 @@ use base64::prelude::BASE64_STANDARD;
 use decree_sidecar::backup::{self, BucketAccess};
 use decree_wire::document::snapshots::{AccessKey, S3, credential};
 use decree_wire::member::Recover;
-use decree_wire::settings::IMPORT_LEVEL;
 use serde_json::json;
 
 use super::archive::{archived, shut_down};
@@ -149,7 +148,6 @@ impl Suite<'_> {
         self.server.upload("backups/policy.decree", export);
         let mut members = Members::fixed(1, Durability::Quorum, |document| {
             document.features.snapshots = Some(Default::default());
-            member::static_group(document).settings.level = Some(IMPORT_LEVEL);
         });
         let object = S3 { prefix: "backups/policy.decree".into(), ..self.equip(&mut members.all[0]) };
         let first = backup::verify(export).unwrap().first_position;

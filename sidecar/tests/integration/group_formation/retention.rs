@@ -9,7 +9,6 @@ use std::time::Duration;
 use decree_sidecar::backup::{self, Error, Point};
 use decree_wire::document::snapshots::S3;
 use decree_wire::position::EngineName;
-use decree_wire::settings::IMPORT_LEVEL;
 use serde_json::{Value, json};
 
 use super::*;
@@ -113,7 +112,7 @@ fn the_archive_of_an_imported_engine_is_listed_without_the_frames_of_the_import(
     group.members.start();
     assert_eq!(group.initialize(0, &Genesis { base, ..group.genesis(0, "one") }).0, 200);
     group.leader(&[0]);
-    let settings = Settings { level: Some(IMPORT_LEVEL), ..member::settings() };
+    let settings = member::settings();
     group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
     let only = &group.members.all[0];
     until("the import", || exports::exchange(only.api(), "PUT", "/v1/import", export.clone()).0 == 200);

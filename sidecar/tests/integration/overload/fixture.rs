@@ -12,13 +12,14 @@ use axum::extract::State;
 use decree_wire::document::{Class, Document, Mode, Reads, Rule};
 use decree_wire::group::Durability;
 use decree_wire::key::{Concurrency, KeyRule, KeySource};
-use decree_wire::settings::{CONCURRENCY_LEVEL, ClassSettings, SUBSCRIPTIONS_LEVEL};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::support::client::{TestResponse, request};
 use crate::support::member::{Member, Members, static_group};
+use crate::support::old_log;
+use crate::support::settings::class_settings;
 use crate::support::web::Server;
 use crate::wait::{WAIT_TIMEOUT, until};
 
@@ -78,8 +79,7 @@ pub(super) fn add_subscribed_class(member: &mut Member) {
         let mode = Mode::Apply { path: "/".into() };
         document.classes.push(Class { name: "b".into(), mode, ..document.classes[0].clone() });
         let settings = &mut static_group(document).settings;
-        settings.level = Some(SUBSCRIPTIONS_LEVEL);
-        settings.classes.insert("b".into(), ClassSettings::default());
+        settings.classes.insert("b".into(), class_settings());
         settings.classes.get_mut("a").unwrap().extensions.subscriptions =
             serde_json::from_value(json!({"learn": {"class": "b"}})).unwrap();
     });
@@ -90,9 +90,9 @@ pub(super) fn add_subscribed_class(member: &mut Member) {
 
 pub(super) fn enable_keys(document: &mut Document) {
     let mut concurrency = Concurrency::new(4);
+    concurrency.any_script = true;
     concurrency.rules = vec![KeyRule::new(vec!["POST".into()], "/".into(), Some(KeySource::Segment(1)))];
     let settings = &mut static_group(document).settings;
-    settings.level = Some(CONCURRENCY_LEVEL);
     settings.classes.get_mut("a").unwrap().extensions.concurrency = Some(concurrency);
 }
 
@@ -127,15 +127,22 @@ impl Engine {
         Self::start_with(1, |_| {})
     }
 
-    /// Turns the queue on, whatever the log's level.
     pub(super) fn start_with(count: usize, prepare: impl Fn(&mut Member)) -> Self {
-        Self::start_without_defaults(count, |member| {
-            prepare(member);
-            member.extend("overload", json!({}));
-        })
+        Self::prepare(count, prepare).running()
     }
 
-    pub(super) fn start_without_defaults(count: usize, prepare: impl Fn(&mut Member)) -> Self {
+    /// One member whose log is at an older protocol level.
+    pub(super) fn start_at_level(level: u32) -> Self {
+        let engine = Self::prepare(1, |_| {});
+        old_log::start_at(&engine.members, level);
+        engine.running()
+    }
+
+    fn running(self) -> Self {
+        Self { members: self.members.running(), ..self }
+    }
+
+    fn prepare(count: usize, prepare: impl Fn(&mut Member)) -> Self {
         let mut members = Members::fixed(count, Durability::Quorum, |_| {});
         let mut apps = Vec::new();
         let mut servers = Vec::new();
@@ -152,7 +159,7 @@ impl Engine {
             apps.push(app);
             servers.push(server);
         }
-        Self { members: members.running(), apps, _servers: servers }
+        Self { members, apps, _servers: servers }
     }
 
     pub(super) fn member(&self) -> &Member {

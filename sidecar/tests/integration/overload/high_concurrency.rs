@@ -1,7 +1,6 @@
 //! A `concurrency` above 128, and the limits that grow with it.
 
 use decree_sidecar::runtime::fd_limit;
-use decree_wire::settings::HIGH_CONCURRENCY_LEVEL;
 
 use super::fixture::{Client, Engine, assert_served, enable_keys};
 use crate::support::member::{Member, static_group};
@@ -13,7 +12,6 @@ fn enable_high_concurrency(member: &mut Member) {
     member.reconfigure(|document| {
         enable_keys(document);
         let settings = &mut static_group(document).settings;
-        settings.level = Some(HIGH_CONCURRENCY_LEVEL);
         settings.classes.get_mut("a").unwrap().extensions.concurrency.as_mut().unwrap().limit = 1024;
     });
 }

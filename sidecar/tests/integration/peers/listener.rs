@@ -107,7 +107,7 @@ impl Listener {
 }
 
 pub(crate) fn rejections(metrics: &Metrics, reason: &str) -> u64 {
-    let text = metrics.encode("e", "c", None, None);
+    let text = metrics.encode("e", "c", None, None, |_| {});
     let label = format!("reason=\"{reason}\"}}");
     let line =
         text.lines().find(|line| line.starts_with("decree_peer_refusals_total") && line.contains(&label));

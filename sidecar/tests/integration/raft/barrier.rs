@@ -8,7 +8,7 @@ use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
 use decree_sidecar::log::{Log, NewEntry};
 use decree_sidecar::proposal::barrier::Barriers;
-use decree_sidecar::replica::{Config, Replica};
+use decree_sidecar::replica::{Config, Replica, Wiring};
 use decree_wire::control::Control;
 use decree_wire::position::EngineName;
 use decree_wire::settings::{Dedup, Settings};
@@ -38,7 +38,8 @@ async fn a_barrier_appends_no_entry_and_waits_for_appends_on_any_member() {
     };
     let app = Arc::new(ScriptedApp::default());
     let detector = Arc::new(ScriptedDetector::new(1));
-    let (replica, handle) = Replica::open(config, log.clone(), app.clone(), detector).unwrap();
+    let (replica, handle) =
+        Replica::open(config, log.clone(), app.clone(), detector, Wiring::default()).unwrap();
     let (barriers, barrier) = Barriers::new("a".into(), log.clone(), handle);
     let stop = CancellationToken::new();
     let running = tokio::spawn(replica.run(stop.clone()));

@@ -17,7 +17,7 @@ use decree_sidecar::backend::raft::storage::log_store::{OfflineStore, renew};
 use decree_sidecar::backend::raft::types::{CommittedLeaderId, Entry, LogId, Proposal};
 use decree_sidecar::backend::raft::{RaftLog, Settings as RaftSettings, codec};
 use decree_sidecar::log::{self, Log, NewEntry};
-use decree_sidecar::replica::{Config, Handle, Progress, Replica};
+use decree_sidecar::replica::{Config, Handle, Progress, Replica, Wiring};
 use decree_wire::ancestor::MARGIN;
 use decree_wire::control::Control;
 use decree_wire::group::{self, Durability, MemberId};
@@ -303,7 +303,8 @@ impl Agent {
             ..replica_config(&folder.join("state"))
         };
         let log: Arc<dyn Log> = Arc::new(log.clone());
-        let (replica, handle) = Replica::open(config, log, app.clone(), detector.clone()).unwrap();
+        let (replica, handle) =
+            Replica::open(config, log, app.clone(), detector.clone(), Wiring::default()).unwrap();
         let stop = CancellationToken::new();
         let running = tokio::spawn(replica.run(stop.clone()));
         Self { handle, stop, running }

@@ -12,9 +12,9 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::group::Durability;
 use decree_wire::hook::{ACCEPT_STREAM_HEADER, ORIGIN_HEADER, ROUTES_HEADER};
-use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECORDING_LEVEL, STREAMED_CALLS_LEVEL};
 use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
@@ -24,6 +24,7 @@ use tokio::runtime::Runtime;
 
 use crate::support::client::{TestResponse, request};
 use crate::support::member::{Members, static_group};
+use crate::support::old_log;
 use crate::support::ports::{free_port, listen_async};
 use crate::support::web;
 use crate::wait::{until, until_some};
@@ -224,11 +225,18 @@ impl Class {
     }
 
     pub(super) fn with_max_attempts(agents: usize, max_attempts: u32) -> Self {
-        Self::new(agents, max_attempts, false)
+        Self::new(agents, max_attempts, false).running()
+    }
+
+    /// A class whose log is at the first protocol level with recorded calls.
+    pub(super) fn at_oldest_level(agents: usize) -> Self {
+        let class = Self::new(agents, 8, false);
+        old_log::start_at(&class.members, 9);
+        class.running()
     }
 
     pub(super) fn with_streams(agents: usize) -> Self {
-        Self::new(agents, 8, true)
+        Self::new(agents, 8, true).running()
     }
 
     fn new(agents: usize, max_attempts: u32, streams: bool) -> Self {
@@ -244,11 +252,9 @@ impl Class {
             document.features = serde_json::from_value(features).unwrap();
             document.classes[0].overdue_after_ms = 1000;
             let settings = &mut static_group(document).settings;
-            settings.level = Some(RECORDING_LEVEL);
             settings.classes.get_mut("a").unwrap().max_attempts = max_attempts;
             settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["llm".into()];
             if streams {
-                settings.level = Some(STREAMED_CALLS_LEVEL);
                 settings.classes.get_mut("a").unwrap().extensions.streamed = vec!["llm".into()];
             }
         });
@@ -256,14 +262,18 @@ impl Class {
             let port = free_port();
             member.reconfigure(|document| document.classes[0].port = port);
             member.put("headers.json", &json!({"Authorization": KEY}).to_string());
-            member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
             (port, None)
         });
         let mut class = Self { apps: apps.collect(), members, model, url, prompt: "", commands: 0, runtime };
         for n in 0..agents {
             class.restart_app(n);
         }
-        Self { members: class.members.running(), ..class }
+        class
+    }
+
+    fn running(self) -> Self {
+        self.members.extend("upstreamHeaders", json!({"llm": "headers.json"}));
+        Self { members: self.members.running(), ..self }
     }
 
     /// Serves the model at a second origin, and returns its URL.
@@ -272,16 +282,14 @@ impl Class {
         format!("http://{}", self.runtime.block_on(web::serve(router)))
     }
 
-    /// Restarts all members with the level that normalizes calls, and with a second upstream at `url`.
+    /// Restarts all members with the newest level, and with a second upstream at `url`.
     pub(super) fn upgrade(&mut self, url: &str) {
         for member in &mut self.members.all {
             member.kill();
             member.reconfigure(|document| {
                 let upstream = json!({"name": "files", "url": url, "timeoutMs": 3000});
                 document.features.upstreams.push(serde_json::from_value(upstream).unwrap());
-                let fixed = static_group(document);
-                fixed.settings.level = Some(NORMALIZED_CALLS_LEVEL);
-                fixed.update_settings = true;
+                static_group(document).settings.level = Some(PROTOCOL_LEVEL);
             });
             member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
         }
@@ -290,9 +298,7 @@ impl Class {
         }
         self.members.start();
         self.members.until_ready();
-        until("the new level", || {
-            self.members.all.iter().all(|member| member.trouble("CallsNotNormalized").is_none())
-        });
+        until("the new level", || self.members.logged_settings().last().unwrap().level() == PROTOCOL_LEVEL);
     }
 
     pub(super) fn restart_app(&mut self, n: usize) {

@@ -12,10 +12,12 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
 
 use crate::support::agent::{World, settings};
+use crate::support::settings::class_settings;
 
 /// A log with commands at positions 1 to `commands`. The application already has the first, so that the others
 /// are read together and go to an instance that is known.
-async fn world(class: ClassSettings, commands: u64) -> World {
+async fn world(mut class: ClassSettings, commands: u64) -> World {
+    class.extensions.omit_invalid_attributes = true;
     let mut world = World::empty();
     world.batch = Some(BatchLimits::default());
     world
@@ -33,11 +35,11 @@ async fn world(class: ClassSettings, commands: u64) -> World {
 }
 
 fn attempts(max_attempts: u32) -> ClassSettings {
-    ClassSettings { max_attempts, ..ClassSettings::default() }
+    ClassSettings { max_attempts, ..class_settings() }
 }
 
 fn idempotent() -> ClassSettings {
-    ClassSettings { idempotent: true, ..ClassSettings::default() }
+    ClassSettings { idempotent: true, ..class_settings() }
 }
 
 /// The batches since the last call.

@@ -14,6 +14,7 @@ use decree_wire::settings::{ClassSettings, Settings};
 
 use super::counter::{Counter, Rng};
 use crate::support::agent::{Agent, World, command, settings};
+use crate::support::settings::class_settings;
 use crate::wait::Deadline;
 
 const COMMANDS: u64 = 150;
@@ -23,7 +24,7 @@ const SEEDS: u64 = 12;
 /// counted.
 async fn log(rng: &mut Rng) -> (MemoryLog, Vec<u64>) {
     let log = MemoryLog::new();
-    let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
+    let class = ClassSettings { max_attempts: 1_000, ..class_settings() };
     let settings = Settings { classes: [("opa".into(), class)].into(), ..settings() };
     log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
     let mut counted = vec![];

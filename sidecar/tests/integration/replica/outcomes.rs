@@ -11,12 +11,12 @@ use decree_wire::control::Control;
 use decree_wire::document::skips::{Place, Withheld};
 use decree_wire::heartbeat::{Refused, State};
 use decree_wire::position::Incarnation;
-use decree_wire::settings::{ClassSettings, RULES_LEVEL, Settings};
+use decree_wire::settings::ClassSettings;
 
 use crate::support::agent::{World, settings};
 
 fn with(change: impl FnOnce(&mut ClassSettings)) -> Control {
-    let mut settings = Settings { level: Some(RULES_LEVEL), ..settings() };
+    let mut settings = settings();
     change(settings.classes.get_mut("opa").unwrap());
     Control::Settings(settings)
 }

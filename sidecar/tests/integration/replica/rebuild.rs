@@ -12,6 +12,7 @@ use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, Settings};
 
 use crate::support::agent::{Agent, World, identity, settings};
+use crate::support::settings::class_settings;
 
 fn rebuilding(progress: &Progress) -> bool {
     progress.state == State::Rebuilding
@@ -259,7 +260,7 @@ async fn state_that_survives_a_container_restart_requests_eviction() {
 
 async fn idempotent() -> World {
     let world = World::empty();
-    let class = ClassSettings { idempotent: true, max_attempts: 3, ..ClassSettings::default() };
+    let class = ClassSettings { idempotent: true, max_attempts: 3, ..class_settings() };
     world
         .control(Control::Settings(Settings { classes: [("opa".into(), class)].into(), ..settings() }))
         .await;

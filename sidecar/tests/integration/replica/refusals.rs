@@ -10,10 +10,11 @@ use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
 use decree_wire::key::{Concurrency, PARTITION_KEY};
 use decree_wire::position::Position;
-use decree_wire::settings::{CONCURRENCY_LEVEL, ClassSettings, Settings};
+use decree_wire::settings::Settings;
 use tokio::time::Instant;
 
 use crate::support::agent::{World, command, settings};
+use crate::support::settings::class_settings;
 
 /// The maximum number of attempts per command in [`World::new`].
 const MAX_ATTEMPTS: u32 = 3;
@@ -25,7 +26,7 @@ fn refusals(times: usize) -> impl Iterator<Item = ScriptedResponse> {
 #[tokio::test(start_paused = true)]
 async fn an_application_that_fails_for_a_minute_does_not_halt_the_agent() {
     let world = World::empty();
-    let classes = [("opa".to_owned(), ClassSettings::default())].into();
+    let classes = [("opa".to_owned(), class_settings())].into();
     world.control(Control::Settings(Settings { classes, ..settings() })).await;
     world.app.then(refusals(7));
     let agent = world.start();
@@ -231,8 +232,10 @@ async fn a_401_is_retried_while_the_application_may_not_have_the_credentials_yet
 #[tokio::test(start_paused = true)]
 async fn a_401_from_a_new_instance_is_also_retried_for_a_command_with_a_key() {
     let world = World::empty();
-    let mut settings = Settings { level: Some(CONCURRENCY_LEVEL), ..settings() };
-    settings.classes.get_mut("opa").unwrap().extensions.concurrency = Some(Concurrency::new(8));
+    let mut settings = settings();
+    let mut concurrency = Concurrency::new(8);
+    concurrency.any_script = true;
+    settings.classes.get_mut("opa").unwrap().extensions.concurrency = Some(concurrency);
     world.control(Control::Settings(settings)).await;
     world.app.enable_credentials();
     world.app.then((0..3).map(|_| ScriptedResponse::Answer(401, "")));

@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, Dedup, DigestOf, Settings};
 
 use crate::support::agent::{World, settings};
+use crate::support::settings::class_settings;
 
 fn class(class: ClassSettings) -> Control {
     Control::Settings(Settings { classes: [("opa".to_owned(), class)].into(), ..settings() })
@@ -17,7 +18,7 @@ fn class(class: ClassSettings) -> Control {
 async fn a_digest_setting_applies_from_its_position() {
     let world = World::new().await;
     world.command("a", "1").await;
-    world.control(class(ClassSettings { digest: DigestOf::Status, ..ClassSettings::default() })).await;
+    world.control(class(ClassSettings { digest: DigestOf::Status, ..class_settings() })).await;
     let last = world.command("b", "2").await;
     let mut digests = vec![];
     for (first, second) in [("x", "y"), ("x", "z"), ("other", "y")] {
@@ -36,9 +37,7 @@ async fn new_attempt_and_idempotency_settings_apply_and_a_replay_gives_the_same_
     let world = World::new().await;
     let agent = world.start();
     world.command("a", "1").await;
-    world
-        .control(class(ClassSettings { max_attempts: 5, idempotent: true, ..ClassSettings::default() }))
-        .await;
+    world.control(class(ClassSettings { max_attempts: 5, idempotent: true, ..class_settings() })).await;
     world.app.then([
         ScriptedResponse::Answer(200, "1"),
         ScriptedResponse::Lost,

@@ -10,10 +10,17 @@ use decree_wire::position::Position;
 use decree_wire::settings::{Deliver, Settings, TotalsSettings};
 
 use crate::support::agent::{World, settings};
+use crate::support::old_log::at_level;
 
 async fn enable(world: &World, deliver: Option<Deliver>) {
     let totals = Some(TotalsSettings { deliver });
-    world.control(Control::Settings(Settings { level: Some(3), totals, ..settings() })).await;
+    world.control(Control::Settings(Settings { totals, ..settings() })).await;
+}
+
+/// Appends settings with totals at an older protocol level.
+async fn enable_at(world: &World, level: u32) {
+    let totals = Some(TotalsSettings::default());
+    world.control(Control::Settings(at_level(Settings { totals, ..settings() }, level))).await;
 }
 
 /// Appends a record in which `shard` of counter `n` has `value`.
@@ -34,21 +41,23 @@ fn delivered(world: &World) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn a_totals_record_is_void_until_the_settings_raise_the_level() {
-    let world = World::new().await;
+    let unnamed = Settings { level: None, ..at_level(settings(), 2) };
+    let world = World::empty();
+    world.control(Control::Settings(unnamed.clone())).await;
     let agent = world.start();
     let early = record(&world, "p", 100).await;
     let as_released = Resolution::Void("ce_type \"dev.decree.totals\" is reserved".into());
     assert_eq!(agent.handle.resolved(early).await.unwrap(), as_released);
-    enable(&world, None).await;
+    enable_at(&world, 3).await;
     let invalid = Command { kind: Some(TYPE_TOTALS.into()), payload: "[".into(), ..Command::default() };
     world.log.append(&NewEntry::Command(invalid)).await.unwrap();
     record(&world, "p", 1).await;
     // Settings without a level do not lower it.
     world
-        .control(Control::Settings(Settings { totals: Some(TotalsSettings::default()), ..settings() }))
+        .control(Control::Settings(Settings { totals: Some(TotalsSettings::default()), ..unnamed.clone() }))
         .await;
     record(&world, "p", 2).await;
-    world.control(Control::Settings(settings())).await;
+    world.control(Control::Settings(unnamed)).await;
     let progress = agent.at(record(&world, "p", 3).await).await;
     assert_eq!((delivered(&world), progress.counts.void), (vec![1, 2], 3));
 }
@@ -73,8 +82,8 @@ async fn totals_never_decrease_and_a_replay_repeats_them() {
 
 #[tokio::test(start_paused = true)]
 async fn ranges_count_from_their_level_on_and_a_stale_record_brings_back_no_member() {
-    let world = World::new().await;
-    enable(&world, None).await;
+    let world = World::empty();
+    enable_at(&world, 3).await;
     let set = async |fields: &str| {
         let payload =
             format!(r#"{{"totals":{{"counters":{{}},"sets":{{}}}},"shards":{{"set:s":{fields}}}}}"#);
@@ -85,8 +94,7 @@ async fn ranges_count_from_their_level_on_and_a_stale_record_brings_back_no_memb
     let stale = r#"{"+p#1:a":1,"+p#2:b":1,"+q:c":1}"#;
     set(stale).await;
     set(r#"{"~p#1":1}"#).await;
-    let totals = Some(TotalsSettings::default());
-    world.control(Control::Settings(Settings { level: Some(9), totals, ..settings() })).await;
+    enable_at(&world, 9).await;
     let agent = world.start();
     agent.at(set(r#"{"-p#2:b":1,"-q:c":1}"#).await).await;
     agent.kill().await;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use decree_sidecar::backup::{self, Request};
 use decree_wire::identity::Peer;
 use decree_wire::position::Incarnation;
-use decree_wire::settings::BLOCKS_LEVEL;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -41,7 +40,6 @@ impl Pod {
     fn new() -> Self {
         let stores = Stores::new(1, |document| {
             enable(document, 1_000_000, &json!({"volume": {}}));
-            static_group(document).settings.level = Some(BLOCKS_LEVEL);
         });
         Self {
             stores,

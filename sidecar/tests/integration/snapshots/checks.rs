@@ -152,7 +152,6 @@ fn a_snapshot_is_checked_with_the_ignored_fields_of_its_own_position() {
         stores.members.all[0].kill();
         stores.members.all[0].reconfigure_group(|group| {
             let fixed = group.fixed.as_mut().unwrap();
-            fixed.settings.level = Some(11);
             fixed.update_settings = true;
             fixed.settings.classes.get_mut("a").unwrap().extensions.state_ignore = pointers;
         });

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::store_app::{Data, StoreApp};
 use crate::support::client::{TestResponse, request};
-use crate::support::member::{Members, static_group};
+use crate::support::member::Members;
 use crate::support::ports::free_port;
 use crate::wait::{until, until_some};
 
@@ -30,7 +30,6 @@ pub(super) fn endpoints() -> Value {
 pub(super) fn enable(document: &mut Document, every_commands: u64, source: &Value) {
     let snapshots = json!({"everyCommands": every_commands, "sources": {"a": source}});
     document.features.snapshots = Some(serde_json::from_value(snapshots).unwrap());
-    static_group(document).settings.level = Some(4);
 }
 
 impl Stores {

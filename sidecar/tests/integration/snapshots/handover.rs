@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use decree_wire::document::{Document, Mode};
 use decree_wire::rollout::REVISION_VARIABLE;
-use decree_wire::settings::HANDOVER_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
@@ -32,7 +31,6 @@ fn prepare(adjust: impl Fn(&mut Document)) -> Stores {
     let mut stores = Stores::new(3, |document| {
         enable(document, 1_000_000, &endpoints());
         let settings = &mut static_group(document).settings;
-        settings.level = Some(HANDOVER_LEVEL);
         let class = settings.classes.get_mut("a").unwrap();
         class.extensions.handover = true;
         class.max_attempts = 2;

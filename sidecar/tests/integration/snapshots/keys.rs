@@ -5,7 +5,6 @@ use std::thread::{scope, spawn};
 
 use decree_wire::document::Document;
 use decree_wire::key::{Concurrency, KeyRule, KeySource, Reason};
-use decree_wire::settings::CONCURRENCY_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
@@ -19,9 +18,9 @@ const GIVE_UP: (&str, &str) = ("prefer", "wait=1");
 
 pub(super) fn enable_keys(document: &mut Document) {
     let mut concurrency = Concurrency::new(8);
+    concurrency.any_script = true;
     concurrency.rules = vec![KeyRule::new(vec!["POST".into()], "/data/".into(), Some(KeySource::Segment(2)))];
     let settings = &mut static_group(document).settings;
-    settings.level = Some(CONCURRENCY_LEVEL);
     let class = settings.classes.get_mut("a").unwrap();
     class.extensions.concurrency = Some(concurrency);
     class.max_attempts = 2;

@@ -1,17 +1,15 @@
-//! From protocol level 21, states are hashed after commands have resumed, and slow checks and snapshots are spaced.
+//! States are hashed after commands have resumed, and slow checks and snapshots are spaced.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use decree_wire::document::snapshots::Snapshots;
 use decree_wire::document::{Document, StateCheck};
-use decree_wire::settings::PACING_LEVEL;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
 use super::store_app::StoreApp;
-use crate::support::member::static_group;
 use crate::wait::until;
 
 const DAY_MS: u64 = 86_400_000;
@@ -22,7 +20,6 @@ const ROWS: &str = "PRAGMA synchronous = OFF; CREATE TABLE accounts (id INTEGER 
 
 fn enable_late(document: &mut Document, source: &Value) {
     enable(document, Snapshots::default().every_commands, source);
-    static_group(document).settings.level = Some(PACING_LEVEL);
 }
 
 fn with_route_check(count: usize, every_ms: u64) -> Stores {

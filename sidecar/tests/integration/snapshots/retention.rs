@@ -1,13 +1,11 @@
 //! Retention on the members' volumes, the commands that it keeps explainable, and exports from stopped members.
 
 use decree_sidecar::backup::{self, Error, Point, Request};
-use decree_wire::group::Durability;
-use decree_wire::settings::IMPORT_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
 use crate::support::exports::{self, history};
-use crate::support::member::{Members, static_group};
+use crate::support::member::Members;
 use crate::wait::until;
 
 fn retaining(count: usize, period_ms: u64) -> Stores {
@@ -96,9 +94,7 @@ fn a_stopped_engine_that_was_imported_exports_the_imported_commands_too() {
     original.all[0].kill();
     let export = exports::from_stopped(&original.all, Request::default()).unwrap();
 
-    let mut members = Members::fixed(1, Durability::Quorum, |document| {
-        static_group(document).settings.level = Some(IMPORT_LEVEL);
-    });
+    let mut members = Members::new(1);
     let first = backup::verify(&export[..]).unwrap().first_position;
     members.all[0].extend("import", json!({"firstPosition": first}));
     members.start();

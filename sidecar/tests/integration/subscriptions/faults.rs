@@ -87,7 +87,6 @@ fn ten_thousand_commands_on_pulsar_lose_no_event() {
     let token = connection.token.unwrap();
     let pulsar = Pulsar { service_url, topic, topic_id, heartbeats, ca: None, token: Some("token".into()) };
     let mut engine = Engine::new(3, None, |document| {
-        document.level = 6;
         document.group = None;
         document.pulsar = Some(pulsar.clone());
     });

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use decree_wire::document::{Class, Document};
 use decree_wire::group::Durability;
-use decree_wire::settings::{ClassSettings, SUBSCRIPTIONS_LEVEL, Settings};
+use decree_wire::settings::Settings;
 use serde_json::{Value, from_value, json};
 
 use super::endpoint::Endpoint;
 use crate::support::client::request;
 use crate::support::member::{self, Member, Members, static_group};
+use crate::support::settings::class_settings;
 use crate::wait::Deadline;
 
 /// Covers a rebuild of every application on a busy machine.
@@ -22,10 +23,10 @@ const WRITERS: usize = 16;
 const EVENT_SUFFIX: &str = " taken";
 
 pub(super) fn settings(max_backlog: Option<u64>) -> Settings {
-    let mut settings = Settings { level: Some(SUBSCRIPTIONS_LEVEL), ..member::settings() };
+    let mut settings = member::settings();
     settings.classes.get_mut("a").unwrap().extensions.subscriptions =
         from_value(json!({"pay": {"maxBacklog": max_backlog}, "learn": {"class": "b"}})).unwrap();
-    settings.classes.insert("b".into(), ClassSettings::default());
+    settings.classes.insert("b".into(), class_settings());
     settings
 }
 

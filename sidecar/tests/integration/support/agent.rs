@@ -11,7 +11,7 @@ use decree_sidecar::app::instance::scripted::ScriptedDetector;
 use decree_sidecar::app::scripted::ScriptedApp;
 use decree_sidecar::log::memory::MemoryLog;
 use decree_sidecar::log::{Log, NewEntry};
-use decree_sidecar::replica::{Config, Handle, Progress, Replica};
+use decree_sidecar::replica::{Config, Handle, Progress, Replica, Wiring};
 use decree_wire::command::{Command, Identity, engine_source};
 use decree_wire::control::Control;
 use decree_wire::document::batch::BatchLimits;
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::batching::{Batches, Batching};
 use super::replica::replica_config;
-use super::settings::{CLUSTER, engine, log_settings};
+use super::settings::{CLUSTER, class_settings, engine, log_settings};
 use crate::wait::Deadline;
 
 /// Timeout in paused time, long enough for every backoff.
@@ -38,7 +38,7 @@ const LIMIT: Duration = Duration::from_secs(600);
 pub(crate) const SUPPORTED_VERSION: u32 = 2;
 
 pub(crate) fn settings() -> Settings {
-    let class = ClassSettings { digest: DigestOf::Outcome, max_attempts: 3, ..ClassSettings::default() };
+    let class = ClassSettings { digest: DigestOf::Outcome, max_attempts: 3, ..class_settings() };
     Settings {
         dedup: Dedup { window: 1000, outcomes: 100, outcome_bytes: 1 << 20 },
         classes: [("opa".to_owned(), class)].into(),
@@ -168,8 +168,8 @@ impl World {
             class: "opa".into(),
             version: SUPPORTED_VERSION,
             replicates,
+            batch: self.batch,
             restart,
-
             expected: self.expected.subscribe(),
             skips: self.skips.subscribe(),
             ..replica_config(state)
@@ -178,9 +178,10 @@ impl World {
             Some(_) => Arc::new(Batching { app, batches: self.batches.clone() }),
             None => app,
         };
-        let (replica, handle) = Replica::open(config, Arc::new(self.log.clone()), app, detector).unwrap();
+        let (replica, handle) =
+            Replica::open(config, Arc::new(self.log.clone()), app, detector, Wiring::default()).unwrap();
         let stop = CancellationToken::new();
-        let task = tokio::spawn(replica.with_batches(self.batch).run(stop.clone()));
+        let task = tokio::spawn(replica.run(stop.clone()));
         Agent { handle, stop, task }
     }
 }

@@ -9,12 +9,14 @@ use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
 use decree_wire::document::{Class, Document, Mode};
 use decree_wire::group::Durability;
 use decree_wire::identity::Peer;
+use decree_wire::member::{Scan, Scanned, path};
 use decree_wire::position::{EngineName, Incarnation};
 use decree_wire::settings::Settings;
 
 use super::application::Application;
 use super::authority::{Authority, When, peer};
 use super::client::{TestResponse, request};
+use super::operator::Operator;
 use super::ports::free_port;
 use super::process;
 use super::settings::log_settings;
@@ -80,9 +82,7 @@ impl Members {
         Self::fixed(count, Durability::Quorum, |document| {
             document.features = serde_json::from_value(features.clone()).unwrap();
             if document.features.conflict_free.is_some() {
-                let settings = &mut static_group(document).settings;
-                settings.level = Some(3);
-                settings.totals = Some(Default::default());
+                static_group(document).settings.totals = Some(Default::default());
             }
         })
     }
@@ -173,6 +173,28 @@ impl Members {
         until_some("a leader is elected", || self.leader())
     }
 
+    /// The log's settings entries, as the leader has them.
+    pub(crate) fn logged_settings(&self) -> Vec<Settings> {
+        let operator = Operator::new(&self.authority.sign_name("decree://c", When::Now));
+        let mut all = Vec::new();
+        let mut from = None;
+        loop {
+            let response = until_some("the leader scans its log", || {
+                let response = operator.post(self.all[self.leader()?].peers(), path::SCAN, &Scan { from });
+                (response.0 == 200).then_some(response)
+            });
+            from = match response.read() {
+                Scanned::Settings { position, settings } => {
+                    all.push(*settings);
+                    Some(position.next())
+                }
+                Scanned::Unfinished { next, .. } => Some(next),
+                Scanned::Nothing { .. } => return all,
+                Scanned::Unreadable { why } => panic!("{why}"),
+            };
+        }
+    }
+
     /// The number of voters according to the leader, or 0 without a leader.
     pub(crate) fn voters(&self) -> usize {
         let Some(leader) = self.leader() else { return 0 };
@@ -225,10 +247,15 @@ impl Member {
         self.reconfigure(|document| group(document.group.as_mut().unwrap()));
     }
 
+    /// The current sidecar configuration.
+    pub(crate) fn document(&self) -> Document {
+        let text = std::fs::read_to_string(self.path("document").join("document.json")).unwrap();
+        serde_json::from_str(&text).unwrap()
+    }
+
     /// Edits the current sidecar configuration.
     pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut Document)) {
-        let text = std::fs::read_to_string(self.path("document").join("document.json")).unwrap();
-        let mut document: Document = serde_json::from_str(&text).unwrap();
+        let mut document = self.document();
         change(&mut document);
         self.put("document.json", &serde_json::to_string(&document).unwrap());
     }
@@ -462,7 +489,7 @@ pub(crate) fn static_group(document: &mut Document) -> &mut Fixed {
 fn document(port: u16) -> Document {
     let Settings { engine, cluster, .. } = settings();
     Document {
-        level: 1,
+        level: decree_wire::PROTOCOL_LEVEL,
         engine,
         cluster,
         pulsar: None,

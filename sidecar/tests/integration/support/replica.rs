@@ -25,6 +25,7 @@ pub(crate) fn replica_config(state: &Path) -> Config {
         class: "a".into(),
         version: 1,
         replicates: false,
+        batch: None,
         restart: Restart::Container,
         pod: String::new(),
         state: state.to_owned(),

@@ -1,6 +1,7 @@
 //! The engine that tests run: its name, its log's settings and its sidecar configuration. The `listeners` tests
 //! share this file.
 
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::{Class, Document, Kafka, Mode};
 use decree_wire::position::EngineName;
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
@@ -11,17 +12,24 @@ pub(crate) fn engine() -> EngineName {
     EngineName { namespace: "shop".into(), name: "policy".into() }
 }
 
-/// Default settings for one class, `a`.
+/// The settings that the operator gives a class without options.
+pub(crate) fn class_settings() -> ClassSettings {
+    let mut class = ClassSettings::default();
+    class.extensions.ignore_field_order = true;
+    class
+}
+
+/// The settings that the operator gives a new engine with one class, `a`.
 pub(crate) fn log_settings() -> Settings {
     Settings {
         engine: engine(),
         cluster: CLUSTER.into(),
         version: None,
-        level: None,
+        level: Some(PROTOCOL_LEVEL),
         totals: None,
         events: None,
         dedup: Dedup::default(),
-        classes: [("a".to_owned(), ClassSettings::default())].into(),
+        classes: [("a".to_owned(), class_settings())].into(),
     }
 }
 
@@ -51,7 +59,7 @@ pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
         proxy: Default::default(),
     };
     Document {
-        level: 1,
+        level: PROTOCOL_LEVEL,
         engine: engine(),
         cluster: CLUSTER.into(),
         group: None,

@@ -2,23 +2,20 @@
 
 use std::time::Duration;
 
-use decree_wire::control::Control;
 use decree_wire::document::group::{Fixed, FixedMember};
-use decree_wire::member::Scanned;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::discovery;
 use super::roster::{Roster, RosterTracker};
 use super::static_plan::{Facts, Member, PeerStatus, Step, replaces_all_voters, step};
+use super::{discovery, static_settings};
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::membership::{Change, MAX_PROMOTION_LAG};
 use crate::backend::raft::peers::Target;
 use crate::backend::raft::peers::client::PeerClient;
 use crate::backend::raft::{RaftLog, membership, types};
 use crate::log::failures::{BlockedOperations, Operation};
-use crate::log::{self, Log, NewEntry};
 
 /// Poll interval of the leader, and of any member that is not in the group yet. It bounds how long a member that
 /// lost its disk waits to be added.
@@ -39,12 +36,21 @@ pub(crate) struct GroupFormation {
 }
 
 impl GroupFormation {
-    /// Reconciles the membership until `stop` is canceled. `configured` returns the current configuration.
-    pub(crate) async fn run(mut self, configured: impl Fn() -> Option<Fixed>, stop: CancellationToken) {
+    /// Reconciles the membership until `stop` is canceled. `configured` returns the current configuration, and
+    /// `log_level` the log's protocol level, once that is known.
+    pub(crate) async fn run(
+        mut self,
+        configured: impl Fn() -> Option<Fixed>,
+        log_level: impl Fn() -> Option<u32>,
+        stop: CancellationToken,
+    ) {
         let work = async {
             let mut has_settings = false;
             let mut tracker = RosterTracker::default();
             loop {
+                let advice =
+                    log_level().and_then(|level| static_settings::old_level_advice(&self.fixed, level));
+                self.blocked.record(Operation::Settings, advice);
                 let is_list_refused = configured().is_some_and(|current| !self.follow_list(current));
                 if self.reconcile(&mut tracker, &mut has_settings, is_list_refused).await {
                     let interval =
@@ -93,7 +99,7 @@ impl GroupFormation {
         let why = if let Step::Wait(why) = &next { Some(why.clone()) } else { None };
         self.blocked.record(Operation::Group, why);
         if facts.is_leader && !*has_settings {
-            match ensure_settings(&self.log, &self.fixed).await {
+            match static_settings::ensure(&self.log, &self.fixed).await {
                 Ok(()) => *has_settings = true,
                 Err(error) => tracing::debug!(%error, "cannot append the initial settings yet"),
             }
@@ -195,37 +201,4 @@ impl GroupFormation {
 
 fn raft_member(FixedMember { pod, address }: &FixedMember) -> types::Member {
     types::Member { agent: pod.clone(), address: address.clone(), zone: String::new() }
-}
-
-/// Appends the settings if the log has none, or only ones with a lower protocol level. With `update_settings`,
-/// also if the latest ones differ. Only a log's first settings make a class wait for its first pod.
-async fn ensure_settings(
-    log: &RaftLog,
-    Fixed { settings, update_settings, .. }: &Fixed,
-) -> Result<(), log::Error> {
-    let mut settings = settings.clone();
-    let mut from = None;
-    let mut is_current = false;
-    loop {
-        from = match log.scan(from).await? {
-            Scanned::Settings { position, settings: found }
-                if found.level() < settings.level()
-                    || (*update_settings && found.level() == settings.level()) =>
-            {
-                settings = settings.without_first_start();
-                is_current = found.without_first_start() == settings.clone().without_key();
-                Some(position.next())
-            }
-            Scanned::Settings { .. } | Scanned::Unreadable { .. } => return Ok(()),
-            Scanned::Unfinished { next, .. } => Some(next),
-            Scanned::Nothing { .. } if is_current => return Ok(()),
-            Scanned::Nothing { .. } => break,
-        };
-    }
-    // `decree replay` gives two logs the same entropy key.
-    let has_key = settings != settings.clone().without_key();
-    let keyed = if has_key { settings } else { settings.with_new_key() };
-    let position = log.append(&NewEntry::Control(Control::Settings(keyed))).await?;
-    tracing::info!(%position, "appended the settings to the log");
-    Ok(())
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::command::{Command, Request};
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{EngineName, Position};
-use decree_wire::settings::{EVENT_CONTROLS_LEVEL, Settings};
+use decree_wire::settings::Settings;
 use decree_wire::subscription::{self, Action, Subscription, SubscriptionReport};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -30,6 +31,7 @@ use crate::protocol::note::DigestVote;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::protocol::subscriptions::record::Event;
 use crate::util::ambient;
+use crate::util::test_settings;
 
 pub(super) const CLASS: &str = "rules";
 pub(super) const NAME: &str = "pay";
@@ -40,21 +42,17 @@ fn engine_name() -> EngineName {
 
 /// Settings with one subscription to the events of [`CLASS`].
 pub(super) fn settings(subscription: Value) -> Control {
-    class_settings(EVENT_CONTROLS_LEVEL, json!({NAME: subscription}), 0)
+    class_settings(PROTOCOL_LEVEL, json!({NAME: subscription}), 0)
 }
 
 pub(super) fn class_settings(level: u32, subscriptions: Value, digest_generation: u64) -> Control {
     let mut settings = Settings {
         engine: engine_name(),
         cluster: "test".into(),
-        version: None,
         level: Some(level),
-        totals: None,
-        events: None,
-        dedup: Default::default(),
-        classes: Default::default(),
+        ..test_settings::settings(&[CLASS])
     };
-    let class = settings.classes.entry(CLASS.into()).or_default();
+    let class = settings.classes.get_mut(CLASS).unwrap();
     class.extensions.subscriptions = serde_json::from_value(subscriptions).unwrap();
     class.digest_generation = digest_generation;
     Control::Settings(settings)
@@ -185,8 +183,7 @@ impl Replica {
             };
             let origin = Origin { engine: engine_name(), class: CLASS.into() };
             let identity = command.proposed_identity(&origin.engine).unwrap();
-            let mut applied =
-                AppliedCommand::new(position, 0, EVENT_CONTROLS_LEVEL, identity, &command, &outcome);
+            let mut applied = AppliedCommand::new(position, 0, PROTOCOL_LEVEL, identity, &command, &outcome);
             applied.is_redelivery = redelivers;
             state.add_command(position);
             let candidates =

@@ -169,7 +169,7 @@ fn a_log_below_the_level_ignores_controls_and_keeps_its_stored_form() {
 
 #[test]
 fn a_repeated_record_does_not_end_a_later_resend() {
-    let mut ledger = at_level(16, json!({NAME: {}}));
+    let mut ledger = at_level(decree_wire::PROTOCOL_LEVEL, json!({NAME: {}}));
     observe(&mut ledger, 10, append(0, 5, 0, &["a"]));
     observe(&mut ledger, 11, refuse(1, 10));
     observe(&mut ledger, 12, Step::Control(ControlStep::Action(Action::Resend(vec![1]))));
@@ -182,7 +182,7 @@ fn a_repeated_record_does_not_end_a_later_resend() {
 
 #[test]
 fn a_tentative_refusal_holds_back_the_trim_until_its_event_is_copied() {
-    let mut ledger = at_level(16, json!({NAME: {}}));
+    let mut ledger = at_level(decree_wire::PROTOCOL_LEVEL, json!({NAME: {}}));
     observe(&mut ledger, 10, append(0, 5, 0, &["a"]));
     let Step::Control(ControlStep::Refuse { event, .. }) = refuse(1, 10) else { unreachable!() };
     let Step::Append(Append { mut events, .. }) = append(0, 5, 0, &["a"]) else { unreachable!() };
@@ -198,7 +198,7 @@ fn a_tentative_refusal_holds_back_the_trim_until_its_event_is_copied() {
 
 #[test]
 fn the_list_of_refused_events_is_bounded_and_survives_being_stored_apart() {
-    let mut ledger = at_level(16, json!({NAME: {}}));
+    let mut ledger = at_level(decree_wire::PROTOCOL_LEVEL, json!({NAME: {}}));
     observe(&mut ledger, 2000, append(0, 1500, 0, &["a"; 1100]));
     for number in 1..=1100 {
         observe(&mut ledger, 2000 + number, refuse(number, 2000)).unwrap();

@@ -1,7 +1,6 @@
 //! What becomes of the events that an endpoint does not accept, and what people can do about them.
 
 use decree_wire::position::Position;
-use decree_wire::settings::SUBSCRIPTIONS_LEVEL;
 use decree_wire::subscription::{Action, Request};
 use serde_json::json;
 
@@ -311,7 +310,7 @@ async fn a_configured_request_acts_once_for_each_number() {
 
 #[tokio::test(start_paused = true)]
 async fn below_the_level_an_event_is_passed_over_only_after_a_later_one_is_accepted_and_a_410_is_retried() {
-    let settings = class_settings(SUBSCRIPTIONS_LEVEL, json!({NAME: {}}), 0);
+    let settings = class_settings(15, json!({NAME: {}}), 0);
     let engine = Engine::with_settings(settings, &[Application::default()]).await;
     engine.endpoint.lock().status = Some(400);
     let causes = engine.propose_many(4).await;

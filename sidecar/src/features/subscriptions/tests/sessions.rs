@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::position::Position;
-use decree_wire::settings::EVENT_CONTROLS_LEVEL;
 use decree_wire::subscription::{Action, LOOP_STATUS, MAX_HOPS};
 use serde_json::json;
 use tokio::time::sleep;
@@ -284,7 +284,7 @@ async fn the_events_for_one_class_keep_their_order_across_subscriptions() {
     let to = |path: &str| json!({"class": "billing", "pathPrefix": path});
     let subscriptions =
         json!({"open": to("/open"), "close": to("/close"), "both": to("/"), "idle": to("/idle")});
-    let settings = class_settings(EVENT_CONTROLS_LEVEL, subscriptions, 0);
+    let settings = class_settings(PROTOCOL_LEVEL, subscriptions, 0);
     let engine = Engine::with_settings(settings, &[Application::default(); 2]).await;
     let mut expected = Vec::new();
     // More than one batch for some of the subscriptions.
@@ -313,7 +313,7 @@ async fn a_reset_of_the_digests_is_reached_behind_a_full_queue() {
     wait(60).await;
     assert!(engine.posted().is_empty() && engine.agents[0].subscriptions.state().pending.is_full());
 
-    let reset = class_settings(EVENT_CONTROLS_LEVEL, json!({NAME: {}}), 1);
+    let reset = class_settings(PROTOCOL_LEVEL, json!({NAME: {}}), 1);
     engine.log.append(&NewEntry::Control(reset)).await.unwrap();
     wait(60).await;
     engine.assert_idle().await;

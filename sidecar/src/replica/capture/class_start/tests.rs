@@ -27,8 +27,8 @@ fn settings(added: &[&str]) -> Settings {
         classes["a"]["extensions"]["subscriptions"][*name] = json!({"class": name});
     }
     let settings = json!({
-        "engine": {"namespace": "n", "name": "e"}, "cluster": "c", "level": 14, "version": 2, "totals": {},
-        "dedup": Dedup::default(), "classes": classes,
+        "engine": {"namespace": "n", "name": "e"}, "cluster": "c", "level": decree_wire::PROTOCOL_LEVEL,
+        "version": 2, "totals": {}, "dedup": Dedup::default(), "classes": classes,
     });
     serde_json::from_value(settings).unwrap()
 }

@@ -6,7 +6,6 @@ use decree_wire::command::{Command, Fingerprint};
 use decree_wire::document::skips::{Place, Skips};
 use decree_wire::key::Concurrency;
 use decree_wire::position::Incarnation;
-use decree_wire::settings::{CONCURRENCY_LEVEL, Dedup, SCRIPTS_LEVEL};
 use decree_wire::snapshot::{SnapshotEntry, Step};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -14,15 +13,18 @@ use super::state::{ENTRIES_PER_COMMAND, MAX_BYTES, MAX_ENTRIES};
 use super::*;
 use crate::log::StoredEntry;
 use crate::replica::core::identity::IdentityKey;
-use crate::replica::core::tests::{barrier, command, decider, entry, outcome, settings_entry};
+use crate::replica::core::tests::{barrier, command, decider_at, entry, outcome, settings_entry};
 use crate::replica::schema::{Attempts, Chain, FailedBatch};
 
 const KEY: &str = "partitionkey";
 
 fn settings(position: u64, limit: Option<u32>) -> StoredEntry {
     settings_entry(position, |settings| {
-        settings.level = Some(CONCURRENCY_LEVEL);
-        settings.classes.get_mut("a").unwrap().extensions.concurrency = limit.map(Concurrency::new);
+        let mut concurrency = limit.map(Concurrency::new);
+        if let Some(concurrency) = &mut concurrency {
+            concurrency.any_script = true;
+        }
+        settings.classes.get_mut("a").unwrap().extensions.concurrency = concurrency;
     })
 }
 
@@ -68,8 +70,14 @@ struct Fixture {
 impl Fixture {
     /// Starts after a settings entry at position 0.
     fn new(limit: u32, entries: impl IntoIterator<Item = StoredEntry>) -> Self {
+        Self::after(settings(0, Some(limit)), entries)
+    }
+
+    /// Starts after `first`, which holds the log's first settings.
+    fn after(first: StoredEntry, entries: impl IntoIterator<Item = StoredEntry>) -> Self {
+        let Body::Control(Control::Settings(settings)) = &first.entry.body else { panic!("{first:?}") };
         let mut fixture = Self {
-            core: Core::new(decider(Dedup::default(), Position(0)), None, Chain::default()),
+            core: Core::new(decider_at(settings.level()), None, Chain::default()),
             journal: HashMap::new(),
             skips: Skips::default(),
             attempts: Attempts::default(),
@@ -83,7 +91,7 @@ impl Fixture {
             early: Vec::new(),
             emitted: Vec::new(),
         };
-        fixture.append(settings(0, Some(limit)));
+        fixture.append(first);
         assert_eq!(fixture.step(), ["record [0]"]);
         for stored in entries {
             fixture.append(stored);
@@ -214,14 +222,13 @@ fn a_command_without_a_key_settings_and_a_snapshot_need_a_quiet_point() {
 
 #[test]
 fn keys_change_to_those_of_level_19_at_its_settings_entry_with_nothing_in_flight() {
-    let upgrade = settings_entry(4, |settings| {
-        let mut concurrency = Concurrency::new(8);
-        concurrency.any_script = true;
-        settings.level = Some(SCRIPTS_LEVEL);
-        settings.classes.get_mut("a").unwrap().extensions.concurrency = Some(concurrency);
+    let first = settings_entry(0, |settings| {
+        settings.level = Some(13);
+        settings.classes.get_mut("a").unwrap().extensions.concurrency = Some(Concurrency::new(8));
     });
+    let upgrade = settings(4, Some(8));
     let later = (5..).zip("가яЯю".chars()).map(|(position, key)| keyed(position, position, key));
-    let mut fixture = Fixture::new(8, commands("я가a").into_iter().chain([upgrade]).chain(later));
+    let mut fixture = Fixture::after(first, commands("я가a").into_iter().chain([upgrade]).chain(later));
     assert_eq!(fixture.step(), ["alone [1]", "record [1]"]);
     assert_eq!(fixture.step(), ["start [2, 3]"]);
     assert_eq!(fixture.finish(3).step(), ["early [3]"]);

@@ -15,7 +15,7 @@ use crate::log::{EntryFingerprint, StoredEntry};
 use crate::replica::core::decision::{Decided, Decider};
 use crate::replica::core::identity::IdentityKey;
 use crate::replica::core::step::Action;
-use crate::replica::core::tests::decider;
+use crate::replica::core::tests::{decider, decider_at};
 
 /// A replica of a class that the settings do not list, with a deduplication window of four positions.
 struct Replica {
@@ -49,7 +49,7 @@ impl Replica {
 
     fn configure(&mut self, log_time: i64, schedules: &Value) {
         let settings = json!({
-            "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 9,
+            "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": decree_wire::PROTOCOL_LEVEL,
             "dedup": {"window": 4, "outcomes": 4, "outcomeBytes": 1024},
             "classes": {"other": {"digest": "None", "maxAttempts": 1, "extensions": {"schedules": schedules}}},
         });
@@ -142,7 +142,8 @@ fn only_a_new_or_changed_timetable_starts_over() {
 #[test]
 fn a_trigger_is_void_below_its_level_or_if_it_is_malformed() {
     let as_released = Action::Void("ce_type \"dev.decree.schedule\" is reserved".into());
-    assert_eq!(Replica::new().decide(1000, trigger(0, 1000)).action, as_released);
+    let mut old = Replica { decider: decider_at(8), ..Replica::new() };
+    assert_eq!(old.decide(1000, trigger(0, 1000)).action, as_released);
 
     let mut replica = Replica::scheduled();
     let malformed = Command { kind: Some(TYPE_SCHEDULE.into()), payload: "[".into(), ..Command::default() };

@@ -1,5 +1,6 @@
 //! Runs the Raft member's part in snapshots: purging its log, and archiving it in S3.
 
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
 use decree_wire::rollout::Role;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +36,8 @@ pub(super) async fn run(
         // Only the operator can start a group from the archive, so a static group has none.
         let Some(genesis) = agent.member().and_then(|member| member.genesis()?.to_wire()) else { return };
         let cluster = agent.document().map(|config| config.cluster.clone()).unwrap_or_default();
-        let may_seal = || agent.engine().is_some_and(|engine| engine.replica.log().supports_snapshots());
+        let may_seal =
+            || agent.engine().is_some_and(|engine| engine.replica.log().has(LogCapability::Snapshots));
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };
     tokio::join!(compaction.run(consumers), archive);

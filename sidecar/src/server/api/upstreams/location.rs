@@ -5,7 +5,7 @@ use url::{Position, Url};
 
 pub(super) const PREFIX: &str = "/v1/upstreams/";
 /// The headers whose URL a client may request next.
-pub(super) const HEADERS: [&str; 3] = ["location", "content-location", "operation-location"];
+const HEADERS: [&str; 3] = ["location", "content-location", "operation-location"];
 /// Not a valid name of an upstream, so a request gets 404 in every replica.
 const UNRECORDED: &str = "_unrecorded";
 

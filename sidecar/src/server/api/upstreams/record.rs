@@ -10,8 +10,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use decree_wire::attributes::header::IDEMPOTENCY_KEY;
 use decree_wire::hook::{ACCEPT_STREAM_HEADER, STREAM_HEADER};
+use decree_wire::level::LogCapability;
 use decree_wire::record::MAX_VALUE;
-use decree_wire::settings::STREAMED_CALLS_LEVEL;
 use decree_wire::shown::truncate;
 use futures::{StreamExt, stream};
 use http::request::Parts;
@@ -21,7 +21,7 @@ use hyper::body::Body as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::forward::Destination;
-use super::{location, redirect};
+use super::redirect;
 use crate::features::calls::{
     self, Calls, Chunks, CommandCalls, StreamFeed, Units, UpstreamResponse, UpstreamStream,
 };
@@ -52,19 +52,13 @@ pub(super) async fn call(
     let body = read_request(body, destination.agent.buffers()).await?;
     let name = truncate(&destination.name);
     let (hash, of_parts) = hash_request(&destination, &parts, body.clone()).await;
-    let is_multipart = of_parts.is_some();
     let hash = command.choose_hash(hash, of_parts);
     let request = Request::from_parts(parts, body);
     let (feed, reader) = StreamFeed::new(destination.agent.buffers());
     let feed = accepts_stream.then_some(feed);
     // The other agents need the response even if this application is gone.
     let calling = tokio::spawn(async move {
-        let result =
-            calls.call(&command, hash, feed, |key| call_upstream(destination, &command, request, key)).await;
-        if !command.normalizes && (is_multipart || result.as_ref().is_ok_and(has_location)) {
-            calls.request_level();
-        }
-        result
+        calls.call(&command, hash, feed, |key| call_upstream(destination, &command, request, key)).await
     });
     if let Some((head, units)) = reader.begin().await {
         return Ok(respond_with_stream(head, units));
@@ -128,10 +122,6 @@ async fn hash_request(
             (RequestHash::of(&upstream, method, &target, &body), of_parts)
         })
         .await
-}
-
-fn has_location(response: &RecordedResponse) -> bool {
-    response.headers.iter().any(|(name, _)| location::HEADERS.contains(&name.as_str()))
 }
 
 async fn call_upstream(
@@ -240,7 +230,8 @@ fn body_problem(destination: &Destination, error: &BoxError, max_bytes: usize) -
         let name = truncate(&destination.name);
         let mut detail = format!("upstream {name} sent more than the {max_bytes} bytes that can be recorded");
         if max_bytes < MAX_RESPONSE_BYTES {
-            detail += &format!("; protocol level {STREAMED_CALLS_LEVEL} allows {MAX_RESPONSE_BYTES}");
+            let level = LogCapability::BatchedCallNotes.first_level();
+            detail += &format!("; protocol level {level} allows {MAX_RESPONSE_BYTES}");
         }
         return Problem::new(StatusCode::BAD_GATEWAY, "call-limit", "the response is too large", detail);
     }

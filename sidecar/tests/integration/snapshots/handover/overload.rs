@@ -8,11 +8,9 @@ use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::{NEW, prepare};
-use crate::snapshots::fixture::Stores;
 use crate::support::client::request;
 use crate::support::cpu;
 use crate::wait::until;
@@ -23,12 +21,6 @@ const DELAY_MS: u64 = 50;
 
 /// Each request's ID and status.
 type Statuses = Arc<Mutex<Vec<(String, u16)>>>;
-
-fn with_queue() -> Stores {
-    let stores = prepare(|_| {});
-    stores.members.extend("overload", json!({}));
-    stores.with_standby()
-}
 
 /// Appends the ID of each request, and retries none.
 fn flood(proxy: SocketAddr, client: usize, statuses: &Statuses, stop: &CancellationToken) {
@@ -51,7 +43,7 @@ fn until_more_results_and_refusals(statuses: &Statuses) {
 #[test]
 fn no_refused_command_is_applied_and_no_acknowledged_one_is_lost() {
     let _cpu = cpu::reserve();
-    let mut stores = with_queue();
+    let mut stores = prepare(|_| {}).with_standby();
     for n in 0..3 {
         stores.app(n).state.append_delay_ms.store(DELAY_MS, SeqCst);
     }
@@ -99,7 +91,7 @@ fn no_refused_command_is_applied_and_no_acknowledged_one_is_lost() {
 #[test]
 fn queued_writes_wait_through_a_handover_and_its_snapshot() {
     const WRITERS: usize = 256;
-    let stores = with_queue();
+    let stores = prepare(|_| {}).with_standby();
     stores.pause();
     let proxy = stores.proxy(0);
     let write = move || request(proxy, "POST", "/data/a", &[], "x");

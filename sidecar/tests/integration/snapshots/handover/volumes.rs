@@ -4,9 +4,9 @@ use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::identity::Peer;
 use decree_wire::rollout::REVISION_VARIABLE;
-use decree_wire::settings::{BLOCKS_LEVEL, INDEXES_LEVEL, RESYNC_LEVEL};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
@@ -15,7 +15,7 @@ use super::{NEW, prepare};
 use crate::snapshots::fixture::{Stores, enable};
 use crate::snapshots::store_app::StoreApp;
 use crate::support::authority::{When, peer};
-use crate::support::member::static_group;
+use crate::support::old_log;
 use crate::support::s3::{Conditions, ReadFault, S3Server};
 use crate::wait::{until, until_some};
 
@@ -48,10 +48,10 @@ impl DerefMut for Pods {
 impl Pods {
     /// Runs the old revision, with one snapshot and a few later commands.
     fn start(level: u32, s3: Option<&S3Server>) -> Self {
-        let stores = prepare(|document| {
-            enable(document, 1_000_000, &json!({"volume": {}}));
-            static_group(document).settings.level = Some(level);
-        });
+        let stores = prepare(|document| enable(document, 1_000_000, &json!({"volume": {}})));
+        if level < PROTOCOL_LEVEL {
+            old_log::start_at(&stores.members, level);
+        }
         if let Some(s3) = s3 {
             for member in &stores.members.all {
                 s3.configure(member);
@@ -180,7 +180,7 @@ impl Pods {
 /// Starts a release whose prefetch meets `fault`.
 fn release_with(fault: ReadFault, timeout_ms: u64) -> (Pods, S3Server) {
     let s3 = S3Server::start(Conditions::Enforced);
-    let mut pods = Pods::start(BLOCKS_LEVEL, Some(&s3));
+    let mut pods = Pods::start(PROTOCOL_LEVEL, Some(&s3));
     pods.add_standby();
     s3.fail_reads_of(PACK, fault);
     pods.release(2, timeout_ms);
@@ -190,7 +190,7 @@ fn release_with(fault: ReadFault, timeout_ms: u64) -> (Pods, S3Server) {
 
 #[test]
 fn a_new_member_writes_only_the_changes_in_the_pause_and_later_pods_reuse_their_claims() {
-    let mut pods = Pods::start(BLOCKS_LEVEL, None);
+    let mut pods = Pods::start(PROTOCOL_LEVEL, None);
     pods.release(2, TIMEOUT_MS);
     pods.add_standby();
     pods.finish_handover();
@@ -306,7 +306,7 @@ fn an_archive_is_not_prefetched_and_replaces_what_the_claim_holds() {
 #[test]
 #[ignore = "is slow: cargo verify --full"]
 fn new_rules_for_the_hash_contradict_neither_an_earlier_check_nor_an_earlier_snapshot() {
-    let mut pods = Pods::start(RESYNC_LEVEL, None);
+    let mut pods = Pods::start(20, None);
     pods.members.extend("fileChecks", json!({"a": 1000}));
     let until_checked = |pods: &Pods, covers_store: bool| {
         until("every pod's check", || {
@@ -324,10 +324,8 @@ fn new_rules_for_the_hash_contradict_neither_an_earlier_check_nor_an_earlier_sna
     pods.write(1);
     until_checked(&pods, true);
     // A static group raises its level when its sidecars start.
-    for member in &mut pods.members.all {
-        member.kill();
-        member.reconfigure_group(|group| group.fixed.as_mut().unwrap().settings.level = Some(INDEXES_LEVEL));
-    }
+    pods.members.kill();
+    old_log::name_newest_level(&pods.members);
     pods.want("old", 1);
     pods.members.extend("fileChecks", json!({"a": 1000}));
     pods.members.start();
