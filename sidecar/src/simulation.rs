@@ -423,7 +423,6 @@ impl Sidecar {
                 state: progress.state_hash,
                 responses: None,
             },
-            needs_rules: false,
             skip,
             rollout: self.handover.report().map(Box::new),
             subscriptions: self.subscriptions(),

@@ -136,7 +136,8 @@ impl Fields {
     }
 
     /// Replaces a set's removed additions with ranges. An addition without a number keeps its `-` field, because
-    /// nothing else could tell its stale copies from a new addition. Needs [`crate::settings::RECLAIM_LEVEL`].
+    /// nothing else could tell its stale copies from a new addition. Needs
+    /// [`SetReclamation`](crate::level::LogCapability::SetReclamation).
     pub fn reclaim(&mut self) {
         reclaim::apply_ranges(&mut self.0, true);
         for field in self.removed_additions().cloned().collect::<Vec<_>>() {

@@ -2,9 +2,6 @@
 //! after some seconds of silence, which a replay does not have. Every replica must produce the same bytes, so changing
 //! this needs a new protocol level.
 
-/// The protocol level from which a digest covers an event stream [`without_comments`].
-pub const COMMENTS_LEVEL: u32 = 22;
-
 /// Whether a `Content-Type` is that of server-sent events.
 #[must_use]
 pub fn is_event_stream(content_type: &[u8]) -> bool {

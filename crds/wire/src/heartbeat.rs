@@ -61,7 +61,7 @@ pub struct Heartbeat {
     /// Rebuild progress, while the application is being rebuilt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
-    /// The sidecar's version. Empty for sidecars that predate this field.
+    /// The sidecar's version.
     #[serde(default)]
     pub build: String,
     /// Whether heartbeats use their own Kafka client ID. Only then may the operator set a broker quota on the
@@ -83,9 +83,6 @@ pub struct Heartbeat {
     /// Evidence for locating a divergence.
     #[serde(default, skip_serializing_if = "Comparison::is_empty")]
     pub comparison: Comparison,
-    /// Whether the agent orders forms as a precaution, and so needs [`crate::settings::RULES_LEVEL`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub needs_rules: bool,
     /// How subscriptions affect a skip.
     #[serde(default, skip_serializing_if = "SkipFacts::is_empty")]
     pub skip: SkipFacts,
@@ -378,12 +375,6 @@ pub mod reason {
     pub const REDIS_UNAVAILABLE: &str = "RedisUnavailable";
     /// The merged counters and sets cannot be appended to the log.
     pub const TOTALS_STALLED: &str = "TotalsStalled";
-    /// Removed set members keep their fields. The operator responds by raising the log's protocol level.
-    pub const SETS_NOT_RECLAIMED: &str = "SetsNotReclaimed";
-    /// A batch or an emitted event had an invalid attribute. The operator responds by raising the log's protocol level.
-    pub const INVALID_ATTRIBUTES: &str = "InvalidAttributes";
-    /// A recorded call had a `Location` or a multipart body. The operator responds by raising the log's protocol level.
-    pub const CALLS_NOT_NORMALIZED: &str = "CallsNotNormalized";
     /// A static group's log is below [`crate::OLDEST_WRITTEN_LEVEL`]. For an engine, the operator reports that.
     pub const PROTOCOL_LEVEL_PENDING: &str = "ProtocolLevelPending";
     /// The Pulsar brokers reject the agent's token or its permissions, or their certificate is not trusted.
@@ -473,7 +464,6 @@ mod tests {
             delivery_ms: None,
             refused: None,
             comparison: Default::default(),
-            needs_rules: false,
             skip: SkipFacts::default(),
             rollout: None,
             subscriptions: vec![],
@@ -503,6 +493,13 @@ mod tests {
         let long = Heartbeat { build: "x".repeat(254), ..heartbeat(vec![]) };
         assert!(Heartbeat::read(&serde_json::to_vec(&long).unwrap()).is_err());
         assert!(Heartbeat::read(b"null").is_err() && Heartbeat::read(b"\xff").is_err());
+    }
+
+    #[test]
+    fn a_field_that_only_the_previous_release_sends_is_ignored() {
+        let mut sent = serde_json::to_value(heartbeat(vec![])).unwrap();
+        sent["needsRules"] = true.into();
+        assert_eq!(Heartbeat::read(sent.to_string().as_bytes()).unwrap(), heartbeat(vec![]));
     }
 
     #[test]

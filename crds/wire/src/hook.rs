@@ -135,29 +135,23 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::level::LogCapability;
+
 pub mod route;
 
 /// The first version of the rules by which hooks turn log time and entropy into values.
 pub const GENERATOR: u32 = 1;
-/// The protocol level that adds generator 2, in which each task and thread job has its own random values.
-pub const GENERATOR_2_LEVEL: u32 = 11;
+/// Each task and thread job has its own random values.
+const GENERATOR_2: u32 = 2;
 /// The generator whose values depend on neither a process's one-time work nor its speed.
 pub const GENERATOR_4: u32 = 4;
-/// The protocol level that adds [`GENERATOR_4`].
-pub const GENERATOR_4_LEVEL: u32 = 17;
 /// Adds the monotonic clock, SQL's values in Node and Java, and nonces that depend on a signature's key and message. The
 /// sidecar also waits for handlers, and checks which process serves.
 pub const GENERATOR_5: u32 = 5;
-/// The protocol level that adds [`GENERATOR_5`].
-pub const GENERATOR_5_LEVEL: u32 = 20;
 /// A command lasts until its handler ends, so that its calls after the response are recorded too.
 pub const GENERATOR_6: u32 = 6;
-/// The protocol level that adds [`GENERATOR_6`].
-pub const GENERATOR_6_LEVEL: u32 = 21;
 /// A job in a Python child process draws its random numbers from its command's entropy. Calls can be routed and streamed.
 pub const GENERATOR_7: u32 = 7;
-/// The protocol level that adds [`GENERATOR_7`].
-pub const GENERATOR_7_LEVEL: u32 = 22;
 /// The generator of a new log at the newest protocol level.
 pub const DEFAULT_GENERATOR: u32 = GENERATOR_7;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
@@ -210,7 +204,7 @@ impl Capability {
     #[must_use]
     pub const fn first_generator(self) -> u32 {
         match self {
-            Self::TaskEntropy => 2,
+            Self::TaskEntropy => GENERATOR_2,
             Self::Overlap => 3,
             Self::StableValues | Self::SidecarClock => GENERATOR_4,
             Self::SignatureNonces | Self::Handlers => GENERATOR_5,
@@ -226,12 +220,6 @@ impl Capability {
     }
 }
 
-/// The newest generator before [`GENERATOR_4`] that this protocol `level` has. Every earlier one stays valid.
-#[must_use]
-pub fn newest_generator(level: u32) -> u32 {
-    if level >= GENERATOR_2_LEVEL { 2 } else { GENERATOR }
-}
-
 /// The generator of a class in a log at this protocol `level`: the one `named` in its spec, or else its `current` one in
 /// the log, or else the newest.
 ///
@@ -240,21 +228,21 @@ pub fn newest_generator(level: u32) -> u32 {
 #[must_use]
 pub fn choose_generator(named: Option<u32>, current: Option<u32>, level: u32) -> u32 {
     let wanted = named.or(current).unwrap_or(DEFAULT_GENERATOR);
-    let valid = (GENERATOR_4..=wanted.min(DEFAULT_GENERATOR))
-        .rev()
-        .find(|generator| is_valid_generator(*generator, level));
-    valid.unwrap_or_else(|| newest_generator(level))
+    let candidates = GENERATOR_2..=wanted.clamp(GENERATOR_2, DEFAULT_GENERATOR);
+    candidates.rev().find(|generator| is_valid_generator(*generator, level)).unwrap_or(GENERATOR)
 }
 
 /// Whether settings at this protocol `level` can name `generator`.
 #[must_use]
 pub fn is_valid_generator(generator: u32, level: u32) -> bool {
     match generator {
-        GENERATOR_4 => level >= GENERATOR_4_LEVEL,
-        GENERATOR_5 => level >= GENERATOR_5_LEVEL,
-        GENERATOR_6 => level >= GENERATOR_6_LEVEL,
-        GENERATOR_7 => level >= GENERATOR_7_LEVEL,
-        _ => (GENERATOR..=newest_generator(level)).contains(&generator),
+        GENERATOR => true,
+        GENERATOR_2 => LogCapability::Generator2.is_in(level),
+        GENERATOR_4 => LogCapability::Generator4.is_in(level),
+        GENERATOR_5 => LogCapability::Generator5.is_in(level),
+        GENERATOR_6 => LogCapability::Generator6.is_in(level),
+        GENERATOR_7 => LogCapability::Generator7.is_in(level),
+        _ => false,
     }
 }
 

@@ -29,8 +29,7 @@ pub const PARTITION_KEY: &str = "partitionkey";
 const PARTITION_KEY_HEADER: &str = "ce-partitionkey";
 /// The highest [`Concurrency::limit`].
 pub const MAX_CONCURRENCY: u32 = 1024;
-/// The commands that any sidecar can overlap. A higher limit needs [`crate::settings::HIGH_CONCURRENCY_LEVEL`], and
-/// [more memory](crate::pod::MEMORY_PER_COMMAND).
+/// The commands that any sidecar can overlap. A higher limit needs [more memory](crate::pod::MEMORY_PER_COMMAND).
 pub const BASE_CONCURRENCY: u32 = 128;
 
 /// A hash of a key's canonical spelling. A collision merges two keys, which is harmless.
@@ -67,7 +66,7 @@ pub struct Concurrency {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<KeyRule>,
     /// Values in every script have a key, and fewer requests count as ambiguous. Needs
-    /// [`crate::settings::SCRIPTS_LEVEL`].
+    /// [`KeysInAnyScript`](crate::level::LogCapability::KeysInAnyScript).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub any_script: bool,
 }

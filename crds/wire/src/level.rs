@@ -34,8 +34,6 @@ pub enum LogCapability {
     Generator2,
     /// Subscriptions' records count.
     Subscriptions,
-    /// A command's `decree-proposer` header can name a class, and is not delivered as an attribute.
-    ProposingClass,
     /// Subscriptions list their refused events and take [requests](crate::subscription::Action). The events for one
     /// class keep their order across subscriptions, and have headers of a bounded size.
     EventControls,
@@ -77,7 +75,7 @@ impl LogCapability {
             Self::Schedules | Self::SetReclamation => 9,
             Self::Imports | Self::ReadOnly | Self::ValidEventAttributes => 10,
             Self::ImportMark | Self::ImportsFinalClasses | Self::NormalizedCalls | Self::Generator2 => 11,
-            Self::Subscriptions | Self::ProposingClass => 14,
+            Self::Subscriptions => 14,
             Self::EventControls => 16,
             Self::Generator4 => 17,
             Self::StoredOrigins => 18,

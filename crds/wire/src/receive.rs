@@ -21,7 +21,7 @@ pub struct Receive {
     /// The HTTP requests that match one of these rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<ReceiveRule>,
-    /// The rules match every [spelling](crate::spelling) of a path. Needs [`crate::settings::SPELLINGS_LEVEL`].
+    /// The rules match every [spelling](crate::spelling) of a path.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub any_spelling: bool,
 }

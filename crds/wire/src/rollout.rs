@@ -35,7 +35,8 @@ pub struct Rollout {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarder: Option<String>,
     /// The first agent of a new revision takes the snapshot from which the others start, once its application has
-    /// started and migrated the state. Set only if the log has [`crate::settings::ORIGIN_LEVEL`].
+    /// started and migrated the state. Set only if the log has
+    /// [`StoredOrigins`](crate::level::LogCapability::StoredOrigins).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stores_origin: bool,
 }
@@ -61,7 +62,7 @@ pub struct StateSharing {
     /// must read them before its application starts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub first_start: bool,
-    /// Set only if the log has [`crate::settings::RESYNC_LEVEL`].
+    /// Set only if the log has [`ConfirmedResyncs`](crate::level::LogCapability::ConfirmedResyncs).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resync: Option<Resync>,
     /// The time after which an attempt is aborted, in milliseconds.

@@ -16,10 +16,6 @@ mod interval;
 use expression::Expression;
 use interval::Interval;
 
-/// The protocol level from which a sidecar evaluates `@every`. An older one only accepts the triggers of others, so the
-/// log does not need this level.
-pub const INTERVAL_LEVEL: u32 = 11;
-
 /// Maximum size of a request's body in bytes. All schedules must fit in one settings entry.
 const MAX_BODY: usize = 2048;
 /// Maximum size of a request's path and query in bytes.
@@ -122,12 +118,6 @@ impl Timetable {
             Ok(expression) => Self { cron: expression.text, ..self },
             Err(_) => self,
         }
-    }
-
-    /// Whether the expression is `@every DURATION`. See [`INTERVAL_LEVEL`].
-    #[must_use]
-    pub fn is_interval(&self) -> bool {
-        Interval::parse(&self.cron).is_some()
     }
 
     /// Where the expression can be parsed, but may not mean what its author intended. Each message begins with `cron`.

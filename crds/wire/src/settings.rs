@@ -1,22 +1,5 @@
 //! Settings that affect how replicas apply entries. They are stored in the log so that every replica switches
-//! at the same position.
-//!
-//! The constants below say what each protocol level adds to the settings. Some levels also change other stored formats:
-//!
-//! | Level | Adds |
-//! | --- | --- |
-//! | 3 | Totals records |
-//! | 4 | Snapshot control entries, and Raft's seal and unseal entries |
-//! | 9 | Recorded calls, triggers, and ranges in totals |
-//! | 10 | An import's records |
-//! | 11 | An export's `unfinished` |
-//! | 12 | Handover notes and stored revisions |
-//! | 13 | Version 4 of the notes |
-//! | 14 | Subscriptions' records |
-//! | 16 | Version 2 of the subscriptions' records |
-//! | 18 | Version 6 of the notes, version 2 of the stored revisions, and origins' manifests |
-//! | 20 | Version 3 of the stored revisions, and resyncs' notes and manifests |
-//! | 21 | Snapshots of blocks, and the notes for late hashes and pacing |
+//! at the same position. [`crate::level`] says what their protocol level changes.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::OLDEST_WRITTEN_LEVEL;
 use crate::entropy::EntropyKey;
 use crate::hook::route::Routes;
-use crate::key::{BASE_CONCURRENCY, Concurrency};
+use crate::key::Concurrency;
 use crate::level::LogCapability;
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
@@ -33,78 +16,8 @@ use crate::receive::{Receive, ReceiveRule};
 use crate::schedule::Schedule;
 use crate::subscription::Subscription;
 
-/// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
-pub const VERSION_LEVEL: u32 = 2;
 /// The protocol level of a log whose settings have no [`Settings::level`].
 pub const BASE_LEVEL: u32 = 2;
-/// The protocol level that adds [`Settings::level`], [`Settings::totals`] and totals records.
-pub const TOTALS_LEVEL: u32 = 3;
-/// The protocol level that adds snapshot entries, purged logs and seals.
-pub const SNAPSHOT_LEVEL: u32 = 4;
-/// The protocol level that adds [`ClassSettings::rules`], [`ClassSettings::final_statuses`] and
-/// [`ClassSettings::digest_generation`].
-pub const RULES_LEVEL: u32 = 5;
-/// The protocol level that adds [`Settings::events`].
-pub const EVENTS_LEVEL: u32 = 6;
-/// The protocol level that adds [`ClassSettings::extensions`].
-pub const DETERMINISTIC_LEVEL: u32 = 8;
-/// The protocol level that adds [`ClassExtensions::recorded`].
-pub const RECORDING_LEVEL: u32 = 9;
-/// The protocol level that adds [`ClassExtensions::schedules`] and their triggers.
-pub const SCHEDULES_LEVEL: u32 = 9;
-/// The protocol level from which the fields of removed set members are [reclaimed](crate::crdt::Fields::reclaim).
-pub const RECLAIM_LEVEL: u32 = 9;
-/// The protocol level that adds the records of an import and [`ClassExtensions::origin`].
-pub const IMPORT_LEVEL: u32 = 10;
-/// The protocol level that adds [`ClassExtensions::read_only`].
-pub const READ_ONLY_LEVEL: u32 = 10;
-/// The protocol level that adds [`ClassExtensions::omit_invalid_attributes`], and from which emitted events omit them.
-pub const ATTRIBUTES_LEVEL: u32 = 10;
-/// The protocol level that adds [`ClassExtensions::ignore_field_order`].
-pub const FIELD_ORDER_LEVEL: u32 = 11;
-/// The protocol level that adds [`ClassExtensions::imports`].
-pub const IMPORT_MARK_LEVEL: u32 = 11;
-/// The protocol level that adds [`ClassExtensions::state_ignore`].
-pub const STATE_IGNORE_LEVEL: u32 = 11;
-/// The protocol level from which a recorded call follows redirects, and its identity ignores a multipart boundary.
-pub const NORMALIZED_CALLS_LEVEL: u32 = 11;
-/// The protocol level that adds [`ClassExtensions::handover`].
-pub const HANDOVER_LEVEL: u32 = 12;
-/// The protocol level that adds [`ClassExtensions::concurrency`].
-pub const CONCURRENCY_LEVEL: u32 = 13;
-/// The protocol level that adds [`ClassExtensions::subscriptions`] and their records.
-pub const SUBSCRIPTIONS_LEVEL: u32 = 14;
-/// The protocol level that adds [`ClassExtensions::receive`] and [`ClassExtensions::starts_now`].
-pub const CLASSES_LEVEL: u32 = 14;
-/// The protocol level that adds [`Subscription::any_spelling`] and [`Receive::any_spelling`].
-pub const SPELLINGS_LEVEL: u32 = 16;
-/// The protocol level from which subscriptions list their refused events and take [requests](crate::subscription::Action).
-/// The events for one class then also keep their order across subscriptions, and have headers of a bounded size.
-pub const EVENT_CONTROLS_LEVEL: u32 = 16;
-/// The protocol level that adds [resyncs](crate::resync), [`ClassExtensions::awaits_origin`], and the snapshot that a new
-/// revision [takes itself](crate::rollout::Rollout::stores_origin).
-pub const ORIGIN_LEVEL: u32 = 18;
-/// The protocol level that adds [`Concurrency::any_script`].
-pub const SCRIPTS_LEVEL: u32 = 19;
-/// The protocol level from which a [resync](crate::resync) counts only once another agent has loaded its snapshot.
-pub const RESYNC_LEVEL: u32 = 20;
-/// The protocol level from which an agent halts if its replay accepts a command that its own revision refused.
-pub const REFUSALS_LEVEL: u32 = 20;
-/// The protocol level from which a snapshot of a volume stores only the blocks that have changed. It also adds
-/// [`ClassExtensions::snapshot_exclude`].
-pub const BLOCKS_LEVEL: u32 = 21;
-/// The protocol level from which agents report state hashes late, and agree on the intervals of snapshots and checks.
-pub const PACING_LEVEL: u32 = 21;
-/// The protocol level from which the hash of a volume leaves out Chroma, LanceDB and the indexes of FTS5.
-pub const INDEXES_LEVEL: u32 = 21;
-/// The protocol level that adds [`ClassExtensions::routed`].
-pub const ROUTES_LEVEL: u32 = 22;
-/// The protocol level that adds [`ClassExtensions::streamed`].
-pub const STREAMED_CALLS_LEVEL: u32 = 22;
-/// The protocol level from which [`Concurrency::limit`] may exceed [`BASE_CONCURRENCY`].
-pub const HIGH_CONCURRENCY_LEVEL: u32 = 22;
-/// The protocol level from which sidecars can use buckets in Azure and Google Cloud, and Amazon MSK's IAM.
-pub const CLOUDS_LEVEL: u32 = 22;
 
 /// The value of a `settings` control entry.
 ///
@@ -126,10 +39,10 @@ pub struct Settings {
     /// with a lower level stops here. `None` means [`BASE_LEVEL`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
-    /// Enables totals records. Needs [`TOTALS_LEVEL`].
+    /// Enables totals records. Needs [`LogCapability::Totals`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<TotalsSettings>,
-    /// Makes the outcomes of later commands into events. Needs [`EVENTS_LEVEL`].
+    /// Makes the outcomes of later commands into events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<EventSettings>,
     /// Deduplication limits.
@@ -267,7 +180,7 @@ impl Settings {
     }
 }
 
-/// The settings that apply to every class. They are stored in [`ClassExtensions`], because [`Settings`] cannot grow.
+/// The settings that apply to every class. The log stores them in [`ClassExtensions`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EngineSettings {
@@ -386,12 +299,12 @@ pub struct ClassSettings {
     /// The digest starts over wherever this increases. It never decreases.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub digest_generation: u64,
-    /// Further settings. Needs [`DETERMINISTIC_LEVEL`].
+    /// Further settings.
     #[serde(default, skip_serializing_if = "ClassExtensions::is_empty")]
     pub extensions: ClassExtensions,
 }
 
-/// The settings of a class that can grow without changing [`ClassSettings`].
+/// The settings of a class that the log stores under the key `extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -402,55 +315,54 @@ pub struct ClassExtensions {
     /// For each of [`ClassSettings::rules`], the JSON pointers that the digest leaves out. Empty if no rule has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub digest_ignore: Vec<Vec<String>>,
-    /// The upstreams whose responses to a command's calls are recorded in the log. Needs [`RECORDING_LEVEL`].
+    /// The upstreams whose responses to a command's calls are recorded in the log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recorded: Vec<String>,
-    /// The recorded upstreams to which the hook sends a command's calls by their URL. Needs [`ROUTES_LEVEL`], and applies
-    /// to commands whose generator has [`Routes`](crate::hook::Capability::Routes).
+    /// The recorded upstreams to which the hook sends a command's calls by their URL. It applies to commands whose
+    /// generator has [`Routes`](crate::hook::Capability::Routes).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub routed: Routes,
-    /// The recorded upstreams whose streamed responses are recorded in pieces. Needs [`STREAMED_CALLS_LEVEL`].
+    /// The recorded upstreams whose streamed responses are recorded in pieces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub streamed: Vec<String>,
-    /// See [`EngineSettings`]. Needs [`SCHEDULES_LEVEL`].
+    /// See [`EngineSettings`]. Needs [`LogCapability::Schedules`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub schedules: BTreeMap<String, Schedule>,
-    /// See [`EngineSettings`]. Needs [`READ_ONLY_LEVEL`].
+    /// See [`EngineSettings`]. Needs [`LogCapability::ReadOnly`].
     #[serde(skip_serializing_if = "is_false")]
     pub read_only: bool,
-    /// Commands are delivered without their [invalid attributes](crate::validity). Needs [`ATTRIBUTES_LEVEL`].
+    /// Commands are delivered without their [invalid attributes](crate::validity).
     #[serde(skip_serializing_if = "is_false")]
     pub omit_invalid_attributes: bool,
-    /// Digests and state hashes cover JSON with [sorted fields](crate::json_order). Needs [`FIELD_ORDER_LEVEL`].
+    /// Digests and state hashes cover JSON with [sorted fields](crate::json_order).
     #[serde(skip_serializing_if = "is_false")]
     pub ignore_field_order: bool,
-    /// The JSON pointers that state hashes leave out. Needs [`STATE_IGNORE_LEVEL`].
+    /// The JSON pointers that state hashes leave out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub state_ignore: Vec<String>,
-    /// The [paths](crate::file_state::exclusion_error) in the volume that snapshots and hashes of files leave out. Needs
-    /// [`BLOCKS_LEVEL`].
+    /// The [paths](crate::file_state::exclusion_error) in the volume that snapshots and hashes of files leave out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub snapshot_exclude: Vec<String>,
-    /// Only the [active revision](crate::rollout) applies commands. Needs [`HANDOVER_LEVEL`].
+    /// Only the [active revision](crate::rollout) applies commands.
     #[serde(skip_serializing_if = "is_false")]
     pub handover: bool,
     /// No agent applies a later entry until one has stored the snapshot from which all others start. Only a log's first
-    /// settings have this. Needs [`ORIGIN_LEVEL`].
+    /// settings have this.
     #[serde(skip_serializing_if = "is_false")]
     pub awaits_origin: bool,
-    /// Set if commands with different [keys](crate::key) overlap. Needs [`CONCURRENCY_LEVEL`].
+    /// Set if commands with different [keys](crate::key) overlap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<Concurrency>,
-    /// The subscriptions to this class's events, by name. Needs [`SUBSCRIPTIONS_LEVEL`].
+    /// The subscriptions to this class's events, by name. Needs [`LogCapability::Subscriptions`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub subscriptions: BTreeMap<String, Subscription>,
-    /// Set if the class does not receive every command. Needs [`CLASSES_LEVEL`].
+    /// Set if the class does not receive every command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receive: Option<Receive>,
-    /// The class starts empty at the settings entry that adds it, unless that is the log's first. Needs [`CLASSES_LEVEL`].
+    /// The class starts empty at the settings entry that adds it, unless that is the log's first.
     #[serde(skip_serializing_if = "is_false")]
     pub starts_now: bool,
-    /// See [`EngineSettings`]. Needs [`IMPORT_MARK_LEVEL`].
+    /// See [`EngineSettings`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
     /// See [`EngineSettings`].
@@ -490,71 +402,6 @@ pub struct HookSettings {
 impl Default for HookSettings {
     fn default() -> Self {
         Self { generator: crate::hook::GENERATOR, detached: Vec::new(), key: None }
-    }
-}
-
-impl ClassSettings {
-    /// These settings without the fields that the protocol `level` does not have.
-    #[must_use]
-    pub fn at_level(mut self, level: u32) -> Self {
-        self.extensions.read_only &= level >= READ_ONLY_LEVEL;
-        self.extensions.omit_invalid_attributes &= level >= ATTRIBUTES_LEVEL;
-        self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
-        self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
-        self.extensions.handover &= level >= HANDOVER_LEVEL;
-        self.extensions.awaits_origin &= level >= ORIGIN_LEVEL;
-        for subscription in self.extensions.subscriptions.values_mut() {
-            subscription.any_spelling &= level >= SPELLINGS_LEVEL;
-        }
-        if let Some(receive) = &mut self.extensions.receive {
-            receive.any_spelling &= level >= SPELLINGS_LEVEL;
-        }
-        if let Some(concurrency) = &mut self.extensions.concurrency {
-            concurrency.any_script &= level >= SCRIPTS_LEVEL;
-            if level < HIGH_CONCURRENCY_LEVEL {
-                concurrency.limit = concurrency.limit.min(BASE_CONCURRENCY);
-            }
-        }
-        if let Some(hook) = &mut self.extensions.deterministic
-            && level < crate::hook::GENERATOR_5_LEVEL
-        {
-            hook.detached.clear();
-        }
-        if level < ROUTES_LEVEL {
-            self.extensions.routed.clear();
-        }
-        if level < STREAMED_CALLS_LEVEL {
-            self.extensions.streamed.clear();
-        }
-        if level < BLOCKS_LEVEL {
-            self.extensions.snapshot_exclude.clear();
-        }
-        if level < SUBSCRIPTIONS_LEVEL {
-            self.extensions.subscriptions.clear();
-        }
-        if level < CLASSES_LEVEL {
-            self.extensions.receive = None;
-            self.extensions.starts_now = false;
-        }
-        if level < CONCURRENCY_LEVEL {
-            self.extensions.concurrency = None;
-        }
-        if level < STATE_IGNORE_LEVEL {
-            self.extensions.state_ignore.clear();
-        }
-        if level < RECORDING_LEVEL {
-            self.extensions.recorded.clear();
-        }
-        if level < SCHEDULES_LEVEL {
-            self.extensions.schedules.clear();
-        }
-        if level < DETERMINISTIC_LEVEL {
-            self.extensions = ClassExtensions::default();
-        }
-        if level >= RULES_LEVEL {
-            return self;
-        }
-        Self { rules: Vec::new(), final_statuses: Vec::new(), digest_generation: 0, ..self }
     }
 }
 

@@ -38,7 +38,7 @@ pub struct Subscription {
     /// Their path prefix. See [`surely_matches`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path_prefix: Option<String>,
-    /// The prefix matches every [spelling](crate::spelling) of a path. Needs [`crate::settings::SPELLINGS_LEVEL`].
+    /// The prefix matches every [spelling](crate::spelling) of a path.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub any_spelling: bool,
     /// The first and last of each range of response statuses. Empty selects all.
@@ -241,19 +241,15 @@ pub struct SubscriptionReport {
 mod tests {
     use super::*;
     use crate::command;
-    use crate::settings::{ClassSettings, SPELLINGS_LEVEL};
 
     #[test]
-    fn another_spelling_of_a_path_is_selected_from_its_level_on() {
-        let settings = r#"{"digest": "Outcome", "maxAttempts": 1, "extensions": {"subscriptions": {
-            "audit": {"pathPrefix": "/payments", "anySpelling": true}}}}"#;
-        let settings: ClassSettings = serde_json::from_str(settings).unwrap();
+    fn another_spelling_of_a_path_is_selected_only_with_any_spelling() {
         let request =
             command::Request { method: "POST".into(), target: "/Payments?a".into(), headers: vec![] };
         let command = Command { request: Some(request), ..Command::default() };
-        let selects =
-            |level| settings.clone().at_level(level).extensions.subscriptions["audit"].selects(&command, 200);
-        assert_eq!([SPELLINGS_LEVEL - 1, SPELLINGS_LEVEL].map(selects), [false, true]);
+        let selects = |stored| serde_json::from_str::<Subscription>(stored).unwrap().selects(&command, 200);
+        assert!(!selects(r#"{"pathPrefix": "/payments"}"#));
+        assert!(selects(r#"{"pathPrefix": "/payments", "anySpelling": true}"#));
     }
 
     #[test]

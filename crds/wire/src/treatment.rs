@@ -129,10 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn settings_below_the_rules_level_treat_every_command_alike() {
-        let old = class().at_level(4);
+    fn settings_without_rules_treat_every_command_alike() {
+        let stored = r#"{"digest":"Outcome","maxAttempts":1}"#;
+        let old: ClassSettings = serde_json::from_str(stored).unwrap();
         let expected = Treatment { digest: DigestOf::Outcome, final_statuses: &[] };
         assert_eq!(old.treatment(&command("POST", "/v1/data", FORM)), expected);
-        assert_eq!(serde_json::to_string(&old).unwrap(), r#"{"digest":"Outcome","maxAttempts":1}"#);
+        assert_eq!(serde_json::to_string(&old).unwrap(), stored);
     }
 }

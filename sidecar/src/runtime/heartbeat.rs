@@ -80,7 +80,6 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         refused: known.and_then(|progress| progress.refused),
         comparison,
         skip,
-        needs_rules: false,
         rollout: agent.features().handover.report().map(Box::new),
         subscriptions,
     }

@@ -7,7 +7,6 @@ use proptest::{prop_assert_eq, proptest};
 
 use super::*;
 use crate::command::Request;
-use crate::settings::ClassSettings;
 
 mod level_19;
 
@@ -40,12 +39,9 @@ fn typed(content_type: &str, target: &str, body: &str) -> Command {
 }
 
 #[test]
-fn the_stored_form_is_stable_and_needs_level_13() {
+fn the_stored_form_is_stable() {
     assert_eq!(serde_json::to_string(&settings()).unwrap(), STORED.replace(['\n', ' '], ""));
     assert_eq!(Key::of("A"), Some(Key(0xca97_8112_ca1b_bdca)));
-    let mut class = ClassSettings::default();
-    class.extensions.concurrency = Some(settings());
-    assert_eq!([12, 13].map(|level| class.clone().at_level(level).extensions.is_empty()), [true, false]);
 }
 
 #[test]

@@ -524,7 +524,6 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         delivery_ms: None,
         refused: None,
         comparison: Default::default(),
-        needs_rules: false,
         skip: Default::default(),
         rollout: None,
         subscriptions: vec![],

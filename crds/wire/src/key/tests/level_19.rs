@@ -18,12 +18,12 @@ fn key_of(command: &Command) -> Result<Key, Reason> {
 }
 
 #[test]
-fn the_stored_form_is_stable_and_needs_level_19() {
-    let stored = r#"{"limit":8,"anyScript":true}"#;
-    let mut class = ClassSettings::default();
-    class.extensions.concurrency = serde_json::from_str(stored).unwrap();
-    let at = |level| serde_json::to_string(&class.clone().at_level(level).extensions.concurrency).unwrap();
-    assert_eq!([18, 19].map(at), [r#"{"limit":8}"#, stored]);
+fn the_stored_form_is_stable() {
+    for (stored, any_script) in [(r#"{"limit":8}"#, false), (r#"{"limit":8,"anyScript":true}"#, true)] {
+        let concurrency = Concurrency { any_script, ..Concurrency::new(8) };
+        assert_eq!(serde_json::to_string(&concurrency).unwrap(), stored);
+        assert_eq!(serde_json::from_str::<Concurrency>(stored).unwrap(), concurrency);
+    }
 }
 
 #[test]

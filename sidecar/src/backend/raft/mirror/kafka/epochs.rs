@@ -226,7 +226,7 @@ mod tests {
                 engine,
                 cluster: "c".into(),
                 version: None,
-                level: None,
+                level: Some(decree_wire::PROTOCOL_LEVEL),
                 totals: None,
                 events: None,
                 dedup: Dedup::default(),
