@@ -186,9 +186,6 @@ impl Command {
     }
 
     /// Hashes the fields that a retry with the same identity must not change, as the client sent them.
-    ///
-    /// An older sidecar hashes an enriched command's new payload instead. The replicas cannot diverge over that,
-    /// because a repeated identity is never delivered, whether or not the fingerprints are equal.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         if let Some(original) = self.extensions.get(name::ENRICHED).and_then(|hex| Fingerprint::from_hex(hex))

@@ -93,11 +93,10 @@ pub struct Member {
     /// The epoch for which the member is restoring the log from the decisions topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<Incarnation>,
-    /// Whether the member may exit while keeping its vote; see [`path::LET_GO`]. `None` for older builds,
-    /// which keep voting until they are replaced.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub let_go: Option<bool>,
-    /// The timings that the member started with. `None` if it has no log yet or is an older build.
+    /// Whether the member may exit while keeping its vote; see [`path::LET_GO`].
+    #[serde(default)]
+    pub let_go: bool,
+    /// The timings that the member started with. `None` if it has no log yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timings: Option<Timings>,
     /// Address overrides from [`Places`], in addition to the membership in the log.

@@ -74,7 +74,6 @@ pub mod path {
     /// the pod.
     pub const STATE: &str = "/var/lib/decree";
     /// Directory for a member's key and certificate. It is private to the sidecar and deleted with the pod.
-    /// Pods injected by older versions do not have it.
     pub const IDENTITY: &str = "/var/lib/decree-identity";
     /// Mount point of the application's snapshot volume.
     pub const VOLUME: &str = "/var/lib/decree-volume";

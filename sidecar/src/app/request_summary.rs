@@ -2,8 +2,6 @@
 //!
 //! The journal and snapshots retain outcomes, so this needs no read of the log and survives a trim. No client receives
 //! these headers, and the digest does not cover them. An outcome that an older sidecar recorded has none.
-//!
-//! A sidecar that predates these headers does pass them to the client, if it restores a snapshot that has them.
 
 use bytes::Bytes;
 use decree_wire::command::Command;

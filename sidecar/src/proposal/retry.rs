@@ -2,9 +2,6 @@
 //!
 //! A retry must be compared with what the client first sent. An enriched command therefore keeps the fingerprint of its
 //! original content. An upload's outcome keeps its multipart boundary, which changes with each attempt.
-//!
-//! A sidecar that predates the original fingerprint still delivers an enriched command, but stores the fingerprint of
-//! the enriched content. It therefore answers a retry with 409.
 
 use bytes::Bytes;
 use decree_wire::command::{Command, Fingerprint};

@@ -362,7 +362,7 @@ fn a_released_voter_exits_and_is_still_a_voter_after_a_restart() {
     until("the member has transferred leadership", || {
         group.members.all[0].status()["shutdown"] == "handedOver"
     });
-    assert_eq!((group.member(0).let_go, group.members.all[0].has_exited()), (Some(false), false));
+    assert_eq!((group.member(0).let_go, group.members.all[0].has_exited()), (false, false));
     assert_eq!(group.operator.post(group.at(0), path::LET_GO, &()).0, 200);
     until("the member exits", || group.members.all[0].has_exited());
     group.members.all[0].start();

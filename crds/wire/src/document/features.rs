@@ -1,4 +1,4 @@
-//! The optional features in the sidecar configuration. A sidecar that predates one ignores it.
+//! The optional features in the sidecar configuration.
 
 use std::collections::BTreeSet;
 

@@ -184,8 +184,7 @@ impl<'a> View<'a> {
         // A released voter still looks reachable for a while after it exits.
         let is_staying = |id: MemberId| {
             let mut responses = self.facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
-            self.health(id) != Health::Away
-                || responses.any(|response| response.id == id && response.let_go == Some(false))
+            self.health(id) != Health::Away || responses.any(|response| response.id == id && !response.let_go)
         };
         let is_available = |id: MemberId| self.is_reachable(id) && is_staying(id);
         let available_before = self.voters().iter().filter(|id| is_available(**id)).count();

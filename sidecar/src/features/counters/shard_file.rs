@@ -3,9 +3,6 @@
 //! The file holds JSON lines: a header, then one line of changes per batch. An update is synced here before it
 //! goes to Redis. Otherwise a restarted agent could be behind its own field in Redis, and its next increments
 //! would be lost.
-//!
-//! A set's numbered additions and ranges were added without a new format version. An older sidecar reads such an
-//! addition as another shard's, and passes ranges on without reading them.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

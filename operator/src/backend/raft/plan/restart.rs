@@ -29,7 +29,7 @@ pub(super) fn pods_to_release(
         .any(|(id, pod)| has_health(*id, &[Health::Well, Health::Silent]) && facts.wanted.contains(*pod));
     let is_released = |id: &MemberId| {
         let responses = facts.pods.iter().filter_map(|pod| pod.answer.as_ref());
-        responses.filter(|response| response.id == *id).any(|response| response.let_go == Some(true))
+        responses.filter(|response| response.id == *id).any(|response| response.let_go)
     };
     let running =
         all.keys().copied().filter(|id| has_health(*id, &[Health::Well, Health::Silent, Health::Leaving]));
@@ -39,8 +39,7 @@ pub(super) fn pods_to_release(
     let mut running: BTreeSet<MemberId> =
         running.filter(|id| !is_released(id) && !leaves_permanently(id)).collect();
     let mut try_release = |pod: &&Pod| {
-        let awaiting_release =
-            pod.answer.as_ref().filter(|response| pod.ending && response.let_go == Some(false));
+        let awaiting_release = pod.answer.as_ref().filter(|response| pod.ending && !response.let_go);
         let Some(id) = awaiting_release.map(|response| response.id).filter(|id| running.contains(id)) else {
             return false;
         };

@@ -47,7 +47,7 @@ fn blank(id: u64) -> Pod {
         last_term: None,
         held: false,
         restores: None,
-        let_go: Some(false),
+        let_go: false,
         timings: None,
         places: BTreeMap::new(),
         committed: None,

@@ -26,7 +26,7 @@ pub(crate) fn blank(id: types::MemberId, pod: String) -> Member {
         last_term: None,
         held: false,
         restores: None,
-        let_go: Some(false),
+        let_go: false,
         timings: None,
         places: BTreeMap::new(),
         committed: None,
@@ -44,7 +44,7 @@ pub(super) fn status(member: &LocalMember) -> Member {
         last_term: last.map(|last| last.committed_leader_id().term),
         held: member.disk().freeze_state().is_frozen(),
         restores: member.restore_requests().restoring(),
-        let_go: Some(member.is_released()),
+        let_go: member.is_released(),
         ..blank(member.disk().id(), member.pod().to_owned())
     };
     let Some(log) = member.log() else { return unopened };

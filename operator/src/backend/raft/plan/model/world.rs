@@ -335,7 +335,7 @@ impl World {
             last_term: agent.last.map(|_| 1),
             held: agent.held,
             restores: None,
-            let_go: Some(agent.released),
+            let_go: agent.released,
             timings: None,
             places: BTreeMap::new(),
             committed: agent.last.map(|last| last.min(self.commit_index)),

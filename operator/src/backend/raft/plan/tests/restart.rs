@@ -30,7 +30,7 @@ fn scaled_down(mut facts: Facts, id: u64) -> Facts {
 }
 
 fn release(mut facts: Facts, id: u64) -> Facts {
-    facts.member(id).let_go = Some(true);
+    facts.member(id).let_go = true;
     facts
 }
 
@@ -74,7 +74,7 @@ fn voters_that_the_quorum_needs_are_released_one_at_a_time() {
     assert_eq!(released(&two.clone().without_pod(2)), Vec::<String>::new());
     let mut returned = two;
     returned.pod(2).ending = false;
-    returned.member(2).let_go = Some(false);
+    returned.member(2).let_go = false;
     assert_eq!(released(&returned), ["opa-3"]);
     let all = terminating(&[1, 2, 3], &[], &[1, 2, 3]);
     assert_eq!(released(&all), ["opa-1", "opa-2", "opa-3"], "no voter stays to order entries");
