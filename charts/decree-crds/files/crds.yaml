@@ -153,8 +153,8 @@ spec:
                               description: |-
                                 The rules that derive a command's values: 2, 4, 5, 6 or 7. From 4 on, values do not depend on one-time work,
                                 short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
-                                Changes are recorded in the log and apply from that position. Default: the one that the class has in the
-                                log, or else the newest of the log's protocol level. A new log gets 7. See
+                                Changes are recorded in the log and apply from that position. Default: the newest that the log's protocol level
+                                has. A class keeps its generator if that is below 5, or if the engine has `decree.dev/max-protocol-level`. See
                                 docs/how-to/upgrade.md#generators.
                               format: int32
                               maximum: 7.0
@@ -290,13 +290,12 @@ spec:
                             path:
                               description: |-
                                 Path to request, for example `/v1/data`. The response must have status 200, and a body that depends only on the
-                                applied commands. The word `volume` is an older spelling of `volumeCheck`, in which `every: 1s` also means
-                                `underLoad`. If you set both, they must agree.
+                                applied commands. To compare files, use `volumeCheck`.
                               maxLength: 1024
                               minLength: 1
                               type: string
                               x-kubernetes-validations:
-                              - message: stateCheck.path must begin with /, or be the word volume
+                              - message: stateCheck.path must begin with /
                                 rule: self.startsWith('/') || self == 'volume'
                           required:
                           - path
@@ -3526,11 +3525,6 @@ spec:
                   - generator
                   type: object
                 type: array
-              generatorsPending:
-                description: |-
-                  Whether the log was started before the sidecars of `sidecar.image` reported their protocol level. Once they
-                  do, each class that names no generator gets the newest one that they support.
-                type: boolean
               haltedAt:
                 description: Lowest position of a poison command at which an agent has halted.
                 format: int64
