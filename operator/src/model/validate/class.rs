@@ -381,7 +381,8 @@ mod tests {
         let replicate = "{rules: [{methods: [put], pathPrefix: '/v1/*'},
                                   {methods: [post], pathPrefix: /mcp, except: [{json: /method, in: [ping]}]}]}";
         let Mode::Replicate { rules: expected, .. } = class_of(replicate).unwrap().mode else { panic!() };
-        let listed = rules::capture_settings(&serde_yaml::from_str(replicate).unwrap()).rules;
+        let agent = format!("{{class: a, app: {{port: 80}}, replicate: {replicate}}}");
+        let listed = rules::capture_settings(&serde_yaml::from_str(&agent).unwrap()).rules;
         assert!(listed.iter().map(|listed| &listed.rule).eq(&expected), "{listed:?}");
         assert_eq!((listed[0].except.len(), listed[1].except[0].json.as_deref()), (0, Some("/method")));
     }
