@@ -79,7 +79,9 @@ fn outdated(name: &str, generator: u32, class: &ClassExtensions, newest: u32) ->
     let lacks_streams = !class.streamed.is_empty() && !Capability::StreamedCalls.is_in(generator);
     let mut gaps = Vec::new();
     if awaits_owner(generator) {
-        gaps.push("Its signatures can reveal their key: see docs/how-to/upgrade.md#switch-to-generator-5.");
+        gaps.push(
+            "Its signatures can reveal their key: see docs/reference/older-logs.md#switch-to-generator-5.",
+        );
     }
     if lacks_routes || lacks_streams {
         gaps.push("The matchUrl and stream of upstreams do not take effect in it.");
