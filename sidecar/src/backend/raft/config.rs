@@ -6,6 +6,8 @@ use openraft::{Config, SnapshotPolicy};
 
 /// Minimum election timeout. With less, a busy machine triggers constant elections.
 const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(200);
+/// openraft rejects a shorter interval.
+const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Builds the openraft configuration for an election timeout and heartbeat interval.
 ///
@@ -17,7 +19,7 @@ const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(200);
 /// Returns openraft's message if it rejects the configuration.
 pub fn openraft(election_timeout: Duration, heartbeat_interval: Duration) -> Result<Config, String> {
     let timeout = election_timeout.max(MIN_ELECTION_TIMEOUT);
-    let heartbeat = heartbeat_interval.min(timeout / 5);
+    let heartbeat = heartbeat_interval.clamp(MIN_HEARTBEAT_INTERVAL, timeout / 5);
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: "decree".into(),
