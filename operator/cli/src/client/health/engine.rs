@@ -307,10 +307,15 @@ mod tests {
 
     /// The levels and reasons for an engine without pods. Its conditions and its group's are treated alike.
     fn diagnosed(conditions: &[Value], is_blocked: bool) -> Vec<String> {
+        diagnosed_with_offer(conditions, &Value::Null, is_blocked)
+    }
+
+    fn diagnosed_with_offer(conditions: &[Value], offer: &Value, is_blocked: bool) -> Vec<String> {
         let engine = DecisionEngine::new("tally", from_value(json!({"agents": []})).unwrap());
         let mut group = ConsensusGroup::new("tally", Default::default());
-        group.status =
-            from_value(json!({"conditions": conditions, "genesis": {"incarnation": "one"}})).unwrap();
+        let status =
+            json!({"conditions": conditions, "genesis": {"incarnation": "one"}, "recoveryOffer": offer});
+        group.status = from_value(status).unwrap();
         let subject = Subject { namespace: "shop".into(), name: "tally".into() };
         let findings = subject.diagnose(&engine, Some(&group), &[], is_blocked);
         findings
@@ -332,7 +337,11 @@ mod tests {
             ]
         };
         assert_eq!(diagnosed(&lost("It resumes by itself."), false), ["Warning ScaledToZero"]);
-        assert_eq!(diagnosed(&lost("decree.dev/recover=one --overwrite"), false)[0], "Failure QuorumLost");
+        let offer = json!({"incarnation": "one", "condition": "QuorumLost"});
+        assert_eq!(
+            diagnosed_with_offer(&lost("Approve a recovery."), &offer, false)[0],
+            "Failure QuorumLost"
+        );
     }
 
     #[test]
