@@ -28,11 +28,17 @@ const VOTERS: usize = 3;
 const VOLUME: &str = "decree";
 const SNAPSHOT_EVERY: u64 = 30;
 
+/// To repeat only some releases, set `DECREE_RELEASES` to their commits, separated by commas.
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn the_raft_stores_and_topics_of_every_release_open() -> Result<()> {
     let cluster = TestCluster::of_test()?;
-    let result = Release::ALL.into_iter().try_for_each(|release| {
+    let mut releases = Release::ALL.to_vec();
+    if let Ok(commits) = std::env::var("DECREE_RELEASES") {
+        releases.retain(|release| commits.split(',').any(|commit| commit == release.commit));
+        ensure!(!releases.is_empty(), "DECREE_RELEASES has no commit of {:?}", Release::ALL);
+    }
+    let result = releases.into_iter().try_for_each(|release| {
         replace_operator(&cluster, release)?;
         cluster
             .in_namespace("stored", |namespace| open_stored_data(namespace, release))
