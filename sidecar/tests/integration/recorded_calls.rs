@@ -59,6 +59,16 @@ fn a_response_of_16_mib_is_recorded_and_survives_a_snapshot() {
 }
 
 #[test]
+fn an_old_log_records_at_most_4_mib_of_a_response() {
+    let mut class = Class::at_oldest_level(1);
+    for (length, expected) in [(4 << 20, "200 "), ((4 << 20) + 1, "protocol level 22 allows")] {
+        *class.model.large_body.lock() = "x".repeat(length);
+        let answer = class.ask(0, "/large").body;
+        assert!(answer.contains(expected), "{length}: {answer}");
+    }
+}
+
+#[test]
 fn a_call_is_repeated_with_its_key_after_the_caller_and_the_leader_or_all_agents_are_killed() {
     let mut class = Class::start(5);
     for (round, kills_all) in [(0, false), (1, true)] {

@@ -416,11 +416,10 @@ fn an_import_keeps_the_default_source_and_the_window_and_voids_earlier_commands(
 #[test]
 fn the_records_of_an_import_halt_an_engine_that_expects_none() {
     let record = Command { kind: Some(decree_wire::attributes::TYPE_IMPORT.into()), ..Command::default() };
-    let found = actions([
-        entry(0, Body::Command(record.clone())),
-        settings_entry(1, |_| {}),
-        entry(2, Body::Command(record)),
-    ]);
+    let mut old = decider_at(9);
+    let input = old.identify(entry(0, Body::Command(record.clone())));
+    assert!(matches!(old.decide(input, None).action, Action::Void(_)), "a log below level 10 has no imports");
+    let found = actions([entry(0, Body::Command(record))]);
     assert!(
         matches!(&found[..], [Action::HaltAll(trouble)] if trouble.reason == "UnexpectedImport"),
         "{found:?}"

@@ -112,7 +112,7 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
         "/moved" => (StatusCode::TEMPORARY_REDIRECT, location).into_response(),
         "/accepted" => (StatusCode::ACCEPTED, location).into_response(),
         "/large" => model.large_body.lock().clone().into_response(),
-        "/oversized" => "x".repeat((4 << 20) + 1).into_response(),
+        "/oversized" => "x".repeat((16 << 20) + 1).into_response(),
         "/silent" => std::future::pending().await,
         "/stalled" => Body::from_stream(start().chain(stream::pending())).into_response(),
         "/broken" => broken(random(36)),
