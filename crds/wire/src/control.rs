@@ -15,7 +15,7 @@ pub enum Control {
     /// A read barrier. The agent that appended it serves a linearizable read once its replica reaches this
     /// position.
     Barrier(Barrier),
-    /// A step in taking a snapshot. Needs [`Snapshots`](crate::level::LogCapability::Snapshots).
+    /// A step in taking a snapshot. Needs [`SnapshotEntries`](crate::level::LogCapability::SnapshotEntries).
     Snapshot(SnapshotEntry),
     /// A kind from a newer version, or an unparsable value. The agent halts here.
     Unknown {

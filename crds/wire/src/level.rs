@@ -13,7 +13,7 @@ pub enum LogCapability {
     /// Totals records count. Without this, they are void.
     Totals,
     /// The log can hold snapshot entries and seals, and can be trimmed.
-    Snapshots,
+    SnapshotEntries,
     /// Schedules fire, and their triggers count.
     Schedules,
     /// The fields of removed set members are [reclaimed](crate::crdt::Fields::reclaim).
@@ -71,7 +71,7 @@ impl LogCapability {
     pub const fn first_level(self) -> u32 {
         match self {
             Self::Totals => 3,
-            Self::Snapshots => 4,
+            Self::SnapshotEntries => 4,
             Self::Schedules | Self::SetReclamation => 9,
             Self::Imports | Self::ReadOnly | Self::ValidEventAttributes => 10,
             Self::ImportMark | Self::ImportsFinalClasses | Self::NormalizedCalls | Self::Generator2 => 11,

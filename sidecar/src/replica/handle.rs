@@ -73,7 +73,7 @@ impl Handle {
 
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
-        let supported = self.log().has(LogCapability::Snapshots);
+        let supported = self.log().has(LogCapability::SnapshotEntries);
         let has_altered_state = self.state.status.read().findings.has_altered_state;
         let is_intact = !has_altered_state && !self.history().lacks_write();
         let progress = self.state.status.progress();

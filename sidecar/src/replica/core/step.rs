@@ -86,7 +86,7 @@ pub(super) fn step(
         Body::Control(Control::Settings(settings)) => {
             Action::HaltAll(diagnosis::foreign(settings, context.engine))
         }
-        Body::Control(Control::Snapshot(_)) if !context.settings.has(LogCapability::Snapshots) => {
+        Body::Control(Control::Snapshot(_)) if !context.settings.has(LogCapability::SnapshotEntries) => {
             Action::Halt(diagnosis::unknown_control(
                 entry.position,
                 "snapshot",

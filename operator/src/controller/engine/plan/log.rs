@@ -212,7 +212,7 @@ fn check_start(
         Some(topic) if first.is_none() && topic.settings.is_none() => false,
         Some(_) => start <= recorded_start || Some(evidence.start) <= evidence.covered,
         // The record of earlier trims was lost with the status, and no agent runs before the topic is accepted.
-        None => first.is_some_and(|first| LogCapability::Snapshots.is_in(first.level())),
+        None => first.is_some_and(|first| LogCapability::SnapshotEntries.is_in(first.level())),
     };
     match replaced {
         true if evidence.snapshots => Ok(recorded_start.max(start)),

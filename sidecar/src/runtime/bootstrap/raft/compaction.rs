@@ -37,7 +37,7 @@ pub(super) async fn run(
         let Some(genesis) = agent.member().and_then(|member| member.genesis()?.to_wire()) else { return };
         let cluster = agent.document().map(|config| config.cluster.clone()).unwrap_or_default();
         let may_seal =
-            || agent.engine().is_some_and(|engine| engine.replica.log().has(LogCapability::Snapshots));
+            || agent.engine().is_some_and(|engine| engine.replica.log().has(LogCapability::SnapshotEntries));
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };
     tokio::join!(compaction.run(consumers), archive);
