@@ -84,6 +84,7 @@ pub mod fd_limit;
 mod features;
 pub mod heartbeat;
 mod lag;
+mod privacy;
 pub mod process;
 mod proxy_threads;
 mod resources;
@@ -159,6 +160,10 @@ pub async fn run(config: Config) -> Result<(), Error> {
     fd_limit::raise();
     fd_limit::warn_if_low();
     let Config { pod, places: locations } = config;
+    // Some file systems have no modes. If the directory is unusable, the journal reports that.
+    if let Err(error) = privacy::close_to_others(&locations.state) {
+        tracing::warn!(%error, "cannot close the state directory to other users");
+    }
     let buffers = BufferPool::with_spool(&locations.state, locations.effective_state_limit());
     let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, config_updates, Metrics::default(), buffers);
