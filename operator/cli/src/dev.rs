@@ -22,6 +22,7 @@ use crate::ui;
 use crate::util::signals::{Reloads, signaled_with};
 
 mod agent;
+mod build_context;
 mod certificates;
 pub(crate) mod child;
 mod class;

@@ -1,6 +1,6 @@
 //! The steps of `decree dev` before any process starts.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tokio::net::TcpListener;
 
 use super::agent::Agent;
@@ -13,7 +13,9 @@ use super::ports::Ports;
 use super::spec::LocalSpec;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
-use super::{front, generator, handover, hook, last_run, process_checks, services, subscriptions};
+use super::{
+    build_context, front, generator, handover, hook, last_run, process_checks, services, subscriptions,
+};
 use crate::manifest::portable;
 
 /// Checks that the programs exist, binds the address of each class, and resolves their Services to those.
@@ -41,6 +43,14 @@ pub(super) fn open_state(
 ) -> Result<StateDir> {
     let imported = export.map(|export| &export.summary);
     let mut state = StateDir::open(options, spec, imported, ports)?;
+    let ignore_files = build_context::exclude(&std::env::current_dir()?, &options.state_dir.canonicalize()?);
+    let ignore_files = ignore_files.context(
+        "cannot list the state directory in .dockerignore, so an image would get the log. Pass a --state-dir outside this \
+         directory.",
+    )?;
+    for file in ignore_files {
+        spec.notices.push(format!("{} now keeps the log and its keys out of your images", file.display()));
+    }
     process_checks::ensure_resumable(&state, &options.allow_shared)?;
     last_run::save(&options.state_dir, &line.flags)?;
     spec.notices.extend(state.start_run(&options.skip)?);
