@@ -1,6 +1,7 @@
 //! Hides credentials in text that is shown. A hidden value becomes the start of its hash, so that replicas can still
 //! be compared.
 
+use percent_encoding::percent_decode_str;
 use sha2::{Digest, Sha256};
 
 /// Parts of the names of headers, parameters and fields that usually hold credentials, in lower case.
@@ -21,6 +22,8 @@ pub const CREDENTIAL_WORDS: [&str; 12] = [
 
 /// Begins every hidden value.
 pub const HIDDEN: &str = "<hidden:";
+/// Replaces a value that is not compared. It has no hash, against which a password could be guessed.
+pub const MASKED: &str = "<hidden>";
 
 /// Returns whether something with this name usually holds credentials.
 #[must_use]
@@ -33,6 +36,19 @@ pub fn is_credential(name: &str) -> bool {
 #[must_use]
 pub fn hide(value: &str) -> String {
     format!("{HIDDEN}{}>", hex::encode(&Sha256::digest(value)[..3]))
+}
+
+/// A request's path and query as they may be shown.
+#[must_use]
+pub fn target(target: &str) -> String {
+    let Some((path, query)) = target.split_once('?') else { return target.to_owned() };
+    let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
+        Some((name, _)) if is_credential(&percent_decode_str(name).decode_utf8_lossy()) => {
+            format!("{name}={MASKED}")
+        }
+        _ => parameter.to_owned(),
+    });
+    format!("{path}?{}", parameters.collect::<Vec<_>>().join("&"))
 }
 
 /// A response header's value as it may be shown. Of a cookie, only the name stays.

@@ -18,6 +18,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::source::Source;
+use crate::render::secrets::Secrets;
 use crate::ui;
 use crate::util::signals::{Reloads, signaled_with};
 
@@ -205,7 +206,7 @@ impl Run<'_> {
                 () = stop.cancelled() => Ok(()),
                 result = Box::pin(serve_until_signal) => result,
                 result = Box::pin(self.import_and_monitor(&checks)) => result,
-                () = Box::pin(ui::serve(&page, Source::dev(&options.state_dir))) => Ok(()),
+                () = Box::pin(ui::serve(&page, Source::dev(&options.state_dir), Secrets::default())) => Ok(()),
             };
             Box::pin(monitor::save_last_progress(self.agents, state)).await;
             result

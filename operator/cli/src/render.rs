@@ -6,3 +6,4 @@ pub(crate) mod diagnosis;
 pub(crate) mod finding;
 pub(crate) mod html;
 pub(crate) mod manual;
+pub(crate) mod secrets;

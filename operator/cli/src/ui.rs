@@ -7,6 +7,7 @@
 //! ```
 
 use crate::client::source::Source;
+use crate::render::secrets::Secrets;
 
 mod history;
 mod route;
@@ -18,6 +19,6 @@ pub(crate) use server::Server;
 use site::Site;
 
 /// Runs until dropped.
-pub(crate) async fn serve(server: &Server, source: Source) {
-    Box::pin(server.serve(&Site::new(source))).await;
+pub(crate) async fn serve(server: &Server, source: Source, secrets: Secrets) {
+    Box::pin(server.serve(&Site::new(source, secrets))).await;
 }

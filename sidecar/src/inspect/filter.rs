@@ -7,7 +7,6 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use percent_encoding::percent_decode_str;
 
 use super::query::{Query, Row, status_word};
-use super::shown;
 use super::story::CommandResult;
 
 pub(super) struct Filter<'a> {
@@ -97,7 +96,7 @@ fn targets(typed: &str) -> impl Iterator<Item = String> {
     let of_path = url.is_none().then_some(typed);
     of_url.into_iter().chain(of_path).map(|target| {
         // The rows hide credentials, so a filter can neither miss because of one nor test a guess.
-        let shown = shown::target(target);
+        let shown = crate::mask::target(target);
         folded_target(&format!("/{}", shown.strip_prefix('/').unwrap_or(&shown)))
     })
 }
@@ -154,8 +153,11 @@ mod tests {
             ("/find?q=a+b&token=abc", &["/find?q=a b", "find?q=a%20b&token=other"], &["/find?q=b"]),
             ("/go?to=http://a/b", &["go?to=http://a/b"], &["http://a/b"]),
         ] {
-            let row =
-                Row { method: Some("POST".into()), target: Some(shown::target(target)), ..Row::default() };
+            let row = Row {
+                method: Some("POST".into()),
+                target: Some(crate::mask::target(target)),
+                ..Row::default()
+            };
             for typed in matching.iter().chain(others) {
                 let query = Query { path: Some((*typed).into()), ..Query::default() };
                 assert_eq!(

@@ -169,7 +169,7 @@ fn row(decision: &Decision) -> Option<Row> {
         source: identity.source.clone(),
         kind: shown::kind(command).to_owned(),
         method: request.map(|request| request.method.clone()),
-        target: request.map(|request| shown::target(&request.target)),
+        target: request.map(|request| crate::mask::target(&request.target)),
         ..row
     })
 }

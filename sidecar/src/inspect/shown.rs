@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, TYPE_COMMAND, TYPE_HTTP, header, name};
 use decree_wire::command::{Command, Identity};
-use percent_encoding::percent_decode_str;
 
 use super::story::{AddedValue, Call, Payload, Request, Response, Story};
 use super::{answer, enrichment};
@@ -17,8 +16,6 @@ use crate::util::readable::{self, MAX_DECOMPRESSED_BYTES, MAX_TEXT_BYTES, Readab
 
 /// Limit on a story's events, and on each class's calls.
 pub(super) const MAX_ITEMS: usize = 64;
-/// Unlike [`mask::hide`], this has no hash, against which a password could be guessed.
-const HIDDEN: &str = "<hidden>";
 /// Prefixes of the request headers whose values are shown. The log does not say which others were credentials.
 const PLAIN_HEADERS: [&str; 14] = [
     "accept",
@@ -103,17 +100,6 @@ pub(super) fn kind(command: &Command) -> &str {
     command.kind.as_deref().unwrap_or(if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND })
 }
 
-pub(super) fn target(target: &str) -> String {
-    let Some((path, query)) = target.split_once('?') else { return target.to_owned() };
-    let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
-        Some((name, _)) if mask::is_credential(&percent_decode_str(name).decode_utf8_lossy()) => {
-            format!("{name}={HIDDEN}")
-        }
-        _ => parameter.to_owned(),
-    });
-    format!("{path}?{}", parameters.collect::<Vec<_>>().join("&"))
-}
-
 /// Sets the story's request, enrichment and trace.
 pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Command) {
     let is_enriched = command.extensions.contains_key(name::ENRICHED);
@@ -133,7 +119,7 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
     let request = command.request.as_ref();
     let field = |name: &str, value: &[u8], is_plain: bool| match is_plain && !mask::is_credential(name) {
         true => (name.to_owned(), String::from_utf8_lossy(value).into_owned()),
-        false => (name.to_owned(), HIDDEN.to_owned()),
+        false => (name.to_owned(), mask::MASKED.to_owned()),
     };
     let headers = request.into_iter().flat_map(|request| &request.headers);
     let attributes = (command.extensions.iter().map(|(name, value)| (name.as_str(), value)))
@@ -146,7 +132,7 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
         source: identity.source.clone(),
         kind: kind(command).to_owned(),
         method: request.map(|request| request.method.clone()),
-        target: request.map(|request| target(&request.target)),
+        target: request.map(|request| mask::target(&request.target)),
         headers: headers
             .map(|(name, value)| {
                 field(name, value, PLAIN_HEADERS.iter().any(|plain| name.starts_with(plain)))

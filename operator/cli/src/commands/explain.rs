@@ -8,6 +8,7 @@ mod text;
 
 use crate::client::source::{self, Explanation, Source, Target, until_indexed};
 use crate::dev::replay::response::{self, ReplayOptions, Replayed};
+use crate::render::secrets::{self, Secrets};
 use crate::util::object_name;
 use crate::util::output::Output;
 
@@ -52,6 +53,8 @@ pub(crate) struct Options {
     #[command(flatten)]
     source: source::Options,
     #[command(flatten)]
+    secrets: Secrets,
+    #[command(flatten)]
     output: Output,
     #[command(flatten, next_help_heading = "Replay options")]
     replay: ReplayOptions,
@@ -95,7 +98,13 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
         }
         None => None,
     };
-    let report = Report { explanation, replayed };
+    let mut report = Report { explanation, replayed };
+    if options.secrets.are_masked() {
+        report.explanation.mask_secrets();
+        if let Some(response) = report.replayed.as_mut().and_then(|replayed| replayed.response.as_mut()) {
+            secrets::mask_response(response);
+        }
+    }
     options.output.print(&report, |report| text::describe(&report.explanation, report.replayed.as_ref()));
     Ok(())
 }

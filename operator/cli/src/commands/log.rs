@@ -12,6 +12,7 @@ mod filter;
 use crate::client::sidecar::entry::{Entries, Entry};
 use crate::client::sidecar::status_code;
 use crate::client::source::{self, Agent, Engine, Source, Target, until_indexed};
+use crate::render::secrets::Secrets;
 use crate::util::object_name;
 use crate::util::output::{self, Output, excerpt};
 use filter::Filter;
@@ -62,6 +63,8 @@ pub(crate) struct Options {
     all: bool,
     #[command(flatten)]
     filter: Filter,
+    #[command(flatten)]
+    secrets: Secrets,
     #[command(flatten)]
     output: Output,
 }
@@ -245,6 +248,17 @@ impl Reader<'_> {
         if entry.is_control() && !self.options.all {
             return true;
         }
+        let masked = match self.options.secrets.are_masked().then(|| entry.masked()).transpose() {
+            Ok(masked) => masked,
+            Err(error) => {
+                output::note(&format!(
+                    "note: position {} is left out: {error:#}. Pass --reveal.",
+                    entry.position
+                ));
+                return true;
+            }
+        };
+        let entry = masked.as_ref().unwrap_or(entry);
         if self.options.output.is_json() {
             return output::json_line(&entry.json);
         }

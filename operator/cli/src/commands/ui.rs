@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use crate::client::source::{self, Source, Target};
+use crate::render::secrets::Secrets;
 use crate::ui::{Server, serve};
 use crate::util::output::Output;
 use crate::util::signals::signaled;
@@ -39,6 +40,8 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 0)]
     port: u16,
     #[command(flatten)]
+    secrets: Secrets,
+    #[command(flatten)]
     output: Output,
 }
 
@@ -52,7 +55,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     let url = server.url();
     options.output.print(&serde_json::json!({"url": url}), |_| format!("web page at {url} (Ctrl-C to stop)"));
     tokio::select! {
-        () = serve(&server, source) => {}
+        () = serve(&server, source, options.secrets) => {}
         () = signaled => {}
     }
     Ok(())

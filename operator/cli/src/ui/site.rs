@@ -17,7 +17,8 @@ use super::route::{Parameters, View};
 use super::server::Pages;
 use super::views::layout::{self, Content};
 use super::views::{command, commands, divergence, engine, engines, events};
-use crate::client::source::{Engine, Source, is_not_found};
+use crate::client::source::{Engine, Explanation, Source, is_not_found};
+use crate::render::secrets::Secrets;
 
 const MAX_CONCURRENT_VIEWS: usize = 2;
 /// Longer than a request to a sidecar may take, so that its error is the one shown.
@@ -28,6 +29,7 @@ const STATUS_LIFETIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Site {
     source: Source,
+    secrets: Secrets,
     permits: Semaphore,
     engines: RefCell<BTreeMap<EngineName, (Instant, Rc<Engine>)>>,
     histories: RefCell<BTreeMap<EngineName, History>>,
@@ -48,9 +50,9 @@ impl Pages for Site {
 }
 
 impl Site {
-    pub(super) fn new(source: Source) -> Self {
+    pub(super) fn new(source: Source, secrets: Secrets) -> Self {
         let permits = Semaphore::new(MAX_CONCURRENT_VIEWS);
-        Self { source, permits, engines: RefCell::default(), histories: RefCell::default() }
+        Self { source, secrets, permits, engines: RefCell::default(), histories: RefCell::default() }
     }
 
     async fn content(&self, view: Option<View>, parameters: &Parameters) -> Result<Content> {
@@ -62,7 +64,10 @@ impl Site {
             (Some(View::Command), Some(name)) => self.explain(&name, parameters).await,
             (Some(View::Divergence), Some(name)) => {
                 let engine = self.engine(&name).await?;
-                let found = Box::pin(engine.divergence()).await?;
+                let mut found = Box::pin(engine.divergence()).await?;
+                if let Some(found) = &mut found {
+                    found.command = found.command.take().map(|command| self.shown(command));
+                }
                 Ok(divergence::render(&engine, found.as_ref()))
             }
             (Some(View::Events), Some(name)) => self.list_events(&name, parameters).await,
@@ -146,7 +151,14 @@ impl Site {
             Err(error) if is_not_found(&error) => {
                 Ok(Content::error(StatusCode::NOT_FOUND, "No such command", &format!("{error:#}")))
             }
-            found => Ok(command::render(name, &found?)),
+            found => Ok(command::render(name, &self.shown(found?))),
         }
+    }
+
+    fn shown(&self, mut explanation: Explanation) -> Explanation {
+        if self.secrets.are_masked() {
+            explanation.mask_secrets();
+        }
+        explanation
     }
 }

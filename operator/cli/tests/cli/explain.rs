@@ -214,3 +214,42 @@ fn a_wrong_choice_of_source_or_filter_is_explained() {
         assert!(actual == code && error.contains(expected), "{line}: {actual}: {error}");
     }
 }
+
+#[test]
+fn secrets_in_bodies_and_queries_are_masked_unless_they_are_revealed() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let session = start(directory, &["--replicate=POST /", "--agents=1", &example("credit")]);
+    let login = r#"{"user": "ann", "password": "SECRET-body"}"#;
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());
+    compressed.write_all(login.as_bytes()).unwrap();
+    let compressed = compressed.finish().unwrap();
+    let requests = [
+        ("json", "application/json", "identity", login.as_bytes()),
+        ("form", "application/x-www-form-urlencoded", "identity", b"user=ann&password=SECRET-body"),
+        ("gzip", "application/json", "gzip", &compressed),
+    ];
+    for (id, content_type, encoding, body) in requests {
+        let request = client().post(format!("{}/login?api_key=SECRET-query", session.url));
+        let request = request.header("Idempotency-Key", id).header("Content-Type", content_type);
+        request.header("Content-Encoding", encoding).send(body).unwrap();
+    }
+    let status = session.settled().unwrap()[0].0.status().unwrap();
+
+    let mut views = vec![text(directory, &["log", DEV]), text(directory, &["log", DEV, "-o=json"])];
+    for (id, ..) in requests {
+        views.push(text(directory, &["explain", DEV, id]));
+        views.push(text(directory, &["explain", DEV, id, "-o=json"]));
+        let url =
+            format!("{}command?engine={}&id={id}", page_url(&session), status["engine"].as_str().unwrap());
+        views.push(client().get(url).call().unwrap().body_mut().read_to_string().unwrap());
+        assert!(text(directory, &["explain", DEV, id, "--reveal"]).contains("SECRET-body"));
+    }
+    for view in views {
+        assert!(view.contains("ann") && !view.contains("SECRET") && !view.contains("data_base64"), "{view}");
+    }
+    assert_eq!(values(directory, &["log", DEV])[0]["data"], json!({"user": "ann", "password": "<hidden>"}));
+    let revealed = text(directory, &["log", DEV, "--reveal"]);
+    assert_eq!(["SECRET-body", "SECRET-query"].map(|secret| revealed.matches(secret).count()), [3, 3]);
+    assert_eq!(std::fs::read_to_string(directory.join(".dockerignore")).unwrap(), "state\n");
+}

@@ -1,10 +1,13 @@
 //! Log entries as `GET /v1/decisions` streams them, and their one-line description.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use decree_sidecar::inspect::Payload;
+use decree_sidecar::mask;
 use decree_wire::attributes::{TYPE_CONTROL_PREFIX, TYPE_SCHEDULE, TYPE_TOTALS};
 use decree_wire::command::{Command, Request};
 use decree_wire::settings::Settings;
@@ -12,10 +15,10 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::note;
-use crate::render::body;
+use crate::render::{body, secrets};
 use crate::util::output::excerpt;
 
 /// More than the largest payload in a stream takes with JSON escapes.
@@ -23,7 +26,7 @@ const MAX_LINE_BYTES: usize = 16 << 20;
 /// The number of characters shown of a path or a payload.
 const EXCERPT_LENGTH: usize = 200;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Entry {
     pub(crate) position: u64,
@@ -48,7 +51,7 @@ pub(crate) struct Entry {
     pub(crate) json: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct SubscriptionRecord {
     name: String,
@@ -148,6 +151,46 @@ impl Entry {
             (None, None) => Vec::new(),
         };
         Payload::decompressed(self.contenttype.as_deref(), self.contentencoding.as_deref(), &bytes)
+    }
+
+    /// The entry without the secrets in its query and its body.
+    pub(crate) fn masked(&self) -> Result<Self> {
+        match self.masked_line().context("cannot mask a log entry")? {
+            Some(line) => Self::parse(line),
+            None => Ok(self.clone()),
+        }
+    }
+
+    /// `None` if it has no secret.
+    fn masked_line(&self) -> serde_json::Result<Option<String>> {
+        let mut changed = BTreeMap::new();
+        let target = mask::target(&self.target);
+        if target != self.target {
+            changed.insert("target".to_owned(), to_raw_value(&target)?);
+        }
+        changed.extend(self.masked_data()?.map(|data| ("data".to_owned(), data)));
+        if changed.is_empty() {
+            return Ok(None);
+        }
+        let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&self.json)?;
+        if changed.contains_key("data") && fields.remove("data_base64").is_some() {
+            fields.remove("contentencoding");
+        }
+        fields.extend(changed);
+        serde_json::to_string(&fields).map(Some)
+    }
+
+    /// The value of `data` for a body with a secret. One that is compressed or not in UTF-8 becomes text.
+    fn masked_data(&self) -> serde_json::Result<Option<Box<RawValue>>> {
+        if self.id.is_none() {
+            return Ok(None);
+        }
+        let data = match &self.data {
+            Some(data) => data.to_owned(),
+            None => to_raw_value(&self.body().text)?,
+        };
+        let masked = secrets::mask(data.get());
+        (masked != data.get()).then(|| RawValue::from_string(masked)).transpose()
     }
 
     /// The request or the type, followed by the start of the payload.

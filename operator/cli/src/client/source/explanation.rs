@@ -14,6 +14,7 @@ use super::history::is_not_found;
 use crate::client::sidecar::status::named_command;
 use crate::render::compare::difference::between;
 use crate::render::compare::response::Response as Compared;
+use crate::render::secrets;
 
 const CONCURRENT_QUERIES: usize = 16;
 const MAX_DIFFERENCES: usize = 20;
@@ -51,6 +52,16 @@ pub(crate) struct Divergence {
     pub(crate) message: String,
     /// The first differing command. `None` if only states or digests are known to differ, or the command is gone.
     pub(crate) command: Option<Explanation>,
+}
+
+impl Explanation {
+    pub(crate) fn mask_secrets(&mut self) {
+        secrets::mask_story(&mut self.story);
+        let agents = self.responses.iter_mut().flat_map(|class| &mut class.agents);
+        for response in agents.flat_map(|agent| &mut agent.response) {
+            secrets::mask_response(response);
+        }
+    }
 }
 
 impl Engine {

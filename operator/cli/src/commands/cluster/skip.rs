@@ -65,7 +65,7 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
         "The command at position {position} of engine {}/{name}:\n  {}\n  ID {:?}, logged at {}\n\n\
          No agent of any class will ever apply it, and a client that retries it gets 422. This cannot be undone.",
         cluster.namespace,
-        entry.describe(),
+        entry.masked()?.describe(),
         entry.id.unwrap_or_default(),
         entry.time,
     );
