@@ -22,7 +22,7 @@ pub const TUNNEL_VARIABLE: &str = "DECREE_DOOR";
 static TUNNEL: OnceLock<Option<ureq::Proxy>> = OnceLock::new();
 
 /// Routes all clients that this process creates from now on through a proxy.
-pub fn use_proxy(address: &str) -> Result<()> {
+pub(crate) fn use_proxy(address: &str) -> Result<()> {
     let proxy = ureq::Proxy::new(address).with_context(|| format!("read {address} as a proxy"))?;
     ensure!(TUNNEL.set(Some(proxy)).is_ok(), "the cluster proxy is already configured");
     Ok(())

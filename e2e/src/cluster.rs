@@ -37,9 +37,9 @@ pub const NODES: usize = 3;
 pub const BROKERS: usize = 3;
 
 /// Where Helm installs the operator.
-pub const OPERATOR_NAMESPACE: &str = "decree-system";
+pub(crate) const OPERATOR_NAMESPACE: &str = "decree-system";
 /// Name of the operator's Helm release and service account.
-pub const OPERATOR: &str = "decree";
+pub(crate) const OPERATOR: &str = "decree";
 
 /// The address of the switch: the API server and DNS listen there.
 pub const SWITCH: &str = "10.77.0.1";
@@ -166,7 +166,7 @@ impl TestCluster {
 
     /// Makes a bound volume world-writable. This stands in for `fsGroup`, which does not apply to hostPath
     /// volumes.
-    pub fn make_volume_writable(&self, name: &str) -> Result<()> {
+    pub(crate) fn make_volume_writable(&self, name: &str) -> Result<()> {
         let volume = self.kubectl_json(&["get", "persistentvolume", name])?;
         let path = volume["spec"]["hostPath"]["path"].as_str().context("find the volume's folder")?;
         let directory = self.volumes().join(Path::new(path).file_name().context("find the folder's name")?);

@@ -75,7 +75,7 @@ impl TestCluster {
     }
 
     /// Cuts a broker off from its peers and from clients.
-    pub fn cut_broker(&self, broker: usize) -> Result<()> {
+    pub(crate) fn cut_broker(&self, broker: usize) -> Result<()> {
         network::set_link(self, &checked_broker(self, broker)?, false)
     }
 

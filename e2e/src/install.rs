@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cluster::TestCluster;
 use crate::cluster::images::{self, Image};
-pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
+pub(crate) use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
 use crate::parts::progress::Progress;
 use crate::parts::{Parts, Release};
 use crate::util::command::run_uncaptured;
@@ -204,7 +204,7 @@ pub fn wait_for_rollout(cluster: &TestCluster) -> Result<()> {
 }
 
 /// Builds, loads and installs only the operator, with the release image profile.
-pub fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+pub(crate) fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     build_release(cluster, &["decree-operator"], progress)?;
     progress.step("loading the operator image onto the nodes", None, || {
         images::load(cluster, &operator_image(cluster, RELEASE_PROFILE)?)

@@ -298,7 +298,7 @@ impl Parts {
     }
 
     /// Only the API server and the controller manager of the newest Kubernetes. Few tests need them.
-    pub fn ensure_newest_kubernetes(&self, progress: &Progress) -> Result<()> {
+    pub(crate) fn ensure_newest_kubernetes(&self, progress: &Progress) -> Result<()> {
         Source::Go(&go::NEWEST_KUBERNETES).ensure(&self.cache, progress)
     }
 

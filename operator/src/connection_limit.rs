@@ -34,7 +34,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The connection limiter for one listener. Clones share state.
 #[derive(Clone, Debug)]
-pub struct ConnectionLimiter {
+pub(crate) struct ConnectionLimiter {
     limit: usize,
     connections: Arc<Mutex<Connections>>,
 }
@@ -56,12 +56,12 @@ struct Activity {
 impl ConnectionLimiter {
     /// Creates a limiter that allows `limit` connections.
     #[must_use]
-    pub fn of(limit: usize) -> Self {
+    pub(crate) fn of(limit: usize) -> Self {
         Self { limit, connections: Arc::default() }
     }
 
     /// Tracks `io` until the returned stream is dropped. At the limit, evicts the longest-idle connection.
-    pub fn admit<I>(&self, io: I) -> TrackedConnection<I> {
+    pub(crate) fn admit<I>(&self, io: I) -> TrackedConnection<I> {
         let activity = Arc::new(Activity {
             last_read: Mutex::new(Instant::now()),
             evicted: AtomicBool::new(false),
@@ -110,7 +110,7 @@ impl<S> Accept<tokio::net::TcpStream, S> for ConnectionLimiter {
 
 /// A tracked connection. Reads and writes fail once it is evicted.
 #[derive(Debug)]
-pub struct TrackedConnection<I> {
+pub(crate) struct TrackedConnection<I> {
     io: I,
     id: u64,
     activity: Arc<Activity>,
@@ -169,7 +169,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for TrackedConnection<I> {
 }
 
 /// Applies the HTTP limits shared by the webhook and health listeners.
-pub fn apply_http_limits<A: axum_server::Address, B>(mut server: Server<A, B>) -> Server<A, B> {
+pub(crate) fn apply_http_limits<A: axum_server::Address, B>(mut server: Server<A, B>) -> Server<A, B> {
     let builder = server.http_builder();
     builder
         .http1()

@@ -26,6 +26,9 @@
 //! Without the default feature `controller`, the crate has only [`model`] and [`admission::inject`], and does not need
 //! librdkafka.
 
+// The controller is the only caller of some of the model.
+#![cfg_attr(not(feature = "controller"), allow(dead_code))]
+
 // See `decree_crds::without_kube`.
 #[cfg(decree_quickstart)]
 extern crate decree_crds as k8s_openapi;

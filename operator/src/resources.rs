@@ -48,14 +48,14 @@ pub fn metadata(engine: &Engine, name: &str) -> ObjectMeta {
 /// Whether an object belongs to the engine named `engine`. Matches by label, not UID, so that a recreated
 /// engine adopts its predecessor's objects.
 #[must_use]
-pub fn belongs_to(meta: &ObjectMeta, engine: &str) -> bool {
+pub(crate) fn belongs_to(meta: &ObjectMeta, engine: &str) -> bool {
     let label = |key: &str| meta.labels.as_ref().and_then(|labels| labels.get(key)).map(String::as_str);
     label(labels::MANAGED_BY) == Some(labels::FIELD_MANAGER) && label(labels::ENGINE) == Some(engine)
 }
 
 /// Whether `existing` has every field of `desired`. Fields added by others are ignored.
 #[must_use]
-pub fn is_up_to_date<K: Serialize>(desired: &K, existing: &K) -> bool {
+pub(crate) fn is_up_to_date<K: Serialize>(desired: &K, existing: &K) -> bool {
     match (serde_json::to_value(desired), serde_json::to_value(existing)) {
         (Ok(desired), Ok(existing)) => covers(&existing, &desired),
         _ => false,

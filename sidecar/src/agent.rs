@@ -152,7 +152,7 @@ impl Agent {
     ///
     /// # Errors
     /// Returns why the container must restart. The kubelet copies the text into an Event.
-    pub fn application_alive(&self) -> Result<(), String> {
+    pub(crate) fn application_alive(&self) -> Result<(), String> {
         let progress = self.progress();
         match progress.as_ref().map(|progress| (progress.calls_for, &progress.unknown)) {
             Some((Some(CallsFor::ContainerRestart), Some(unknown))) => Err(unknown.message.clone()),
@@ -161,7 +161,7 @@ impl Agent {
     }
 
     /// Stores the local Raft member. It is opened once per process, so later calls are ignored.
-    pub fn set_member(&self, member: LocalMember) {
+    pub(crate) fn set_member(&self, member: LocalMember) {
         let _ = self.0.member.set(member);
     }
 
@@ -177,7 +177,7 @@ impl Agent {
     }
 
     /// Makes the opened engine available to the listeners.
-    pub fn set_engine(&self, engine: Engine) {
+    pub(crate) fn set_engine(&self, engine: Engine) {
         self.0.engine.send_replace(Some(Arc::new(engine)));
     }
 
@@ -251,7 +251,7 @@ impl Agent {
 
     /// Whether the application process has exited.
     #[must_use]
-    pub fn application_exited(&self) -> bool {
+    pub(crate) fn application_exited(&self) -> bool {
         self.engine().is_none_or(|engine| engine.replica.application_known().is_err())
     }
 
@@ -374,7 +374,7 @@ impl Agent {
 
     /// Operations that the Kafka brokers currently deny.
     #[must_use]
-    pub fn blocked_operations(&self) -> &BlockedOperations {
+    pub(crate) fn blocked_operations(&self) -> &BlockedOperations {
         &self.0.blocked_operations
     }
 
@@ -397,7 +397,7 @@ impl Agent {
     }
 
     /// Records the result of publishing a heartbeat.
-    pub fn record_heartbeat(&self, sequence: u64, result: Result<(), String>) {
+    pub(crate) fn record_heartbeat(&self, sequence: u64, result: Result<(), String>) {
         self.0.heartbeats.send_modify(|state| match result {
             Ok(()) => *state = Heartbeats { sequence: Some(sequence), trouble: None },
             Err(trouble) => state.trouble = Some(trouble),

@@ -77,7 +77,7 @@ impl Pod {
     /// Changes to them apply only to new pods. With a different path, the running application would respond
     /// 404 to every command, which counts as applied.
     #[must_use]
-    pub fn override_class(&self, class: Class) -> Class {
+    pub(crate) fn override_class(&self, class: Class) -> Class {
         let Some(port) = self.app_port else { return class };
         let mode = match (&self.apply_path, class.mode) {
             (Some(path), _) => Mode::Apply { path: path.clone() },
@@ -144,7 +144,7 @@ pub struct Locations {
 impl Locations {
     /// The size limit of the state directory in bytes, if it has one besides its disk's capacity.
     #[must_use]
-    pub fn effective_state_limit(&self) -> Option<u64> {
+    pub(crate) fn effective_state_limit(&self) -> Option<u64> {
         // The kubelet reports 0 if it does not account for ephemeral storage.
         let share = self.disk_limit.filter(|limit| *limit > 0).map(state_share);
         self.state_limit.map(|limit| limit.min(share.unwrap_or(limit)))

@@ -252,7 +252,7 @@ impl Error {
 
     /// Whether retrying the same call can succeed.
     #[must_use]
-    pub fn retryable(&self) -> bool {
+    pub(crate) fn retryable(&self) -> bool {
         match self {
             Self::Unreachable(_) | Self::Unknown(_) | Self::Full | Self::Missing(_) => true,
             Self::TooLarge(_)

@@ -40,8 +40,9 @@ mod submission;
 mod tests;
 mod write_gate;
 
+pub use deadline::DEFAULT_WAIT;
+pub(crate) use deadline::MAX_WAIT;
 pub(crate) use deadline::Renewals;
-pub use deadline::{DEFAULT_WAIT, MAX_WAIT};
 pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
 use linger::Linger;
@@ -56,7 +57,7 @@ pub(crate) use write_gate::WriteGate;
 /// Maximum number of pending proposals that are being enriched, so that slow upstreams leave room for others.
 const MAX_ENRICHING: usize = MAX_PENDING / 2;
 /// Maximum payload size, unless the class sets `replicate.maxBodySize`.
-pub const MAX_PAYLOAD: usize = decree_wire::document::proxy::DEFAULT_MAX_BODY;
+pub(crate) const MAX_PAYLOAD: usize = decree_wire::document::proxy::DEFAULT_MAX_BODY;
 /// Time that a newly opened replica gets to find its log before the log counts as unavailable.
 const FIND_LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for looking up a command in the journal, which may be on a slow disk.

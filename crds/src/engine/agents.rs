@@ -125,7 +125,6 @@ impl Agent {
 
 /// Routes of a restricted local API that can be opened to the application.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum LocalRoutes {
     /// Propose and look up commands.
     Commands,
@@ -464,7 +463,6 @@ pub struct Rule {
 
 /// The part of a request that has its key.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RuleKey {
     /// Number of a path segment: 2 selects ID in `/threads/ID`. Range: 1 to 32. Set exactly one of `segment`, `header`
     /// and `json`.
@@ -483,7 +481,6 @@ pub struct RuleKey {
 
 /// Exempts requests from a rule, by the value of a header or of a field in a JSON body.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Exception {
     /// Name of a request header. Set exactly one of `header` and `json`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -54,7 +54,6 @@ impl Authorize {
 /// The JSON Web Tokens that admit a request.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Jwt {
     /// The `aud` claim must have one of these 1 to 16 values. Choose one that no other service accepts.
     #[schemars(length(min = 1, max = 16), inner(length(min = 1, max = 256)))]

@@ -9,7 +9,6 @@ use super::tls::ClientTls;
 
 /// A container in Azure Blob Storage.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Azure {
     /// Name of the storage account.
     #[schemars(length(min = 3, max = 24), pattern(r"^[a-z0-9]+$"))]
@@ -34,7 +33,6 @@ pub struct Azure {
 
 /// A bucket in Google Cloud Storage.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Gcs {
     /// Name of an existing bucket, without `gs://` or a path.
     #[schemars(length(min = 1, max = 222), pattern(r"^[a-z0-9][-._a-z0-9]*$"))]
@@ -56,7 +54,6 @@ pub struct Gcs {
 
 /// A place in a bucket at any provider: the snapshots' prefix, or an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Bucket {
     /// Who stores the bucket.
     pub provider: Provider,

@@ -9,7 +9,6 @@ use super::receive::ReceiveRule;
 /// Settings of the hook in the application's runtime.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
@@ -71,7 +70,6 @@ impl Deterministic {
 
 /// A runtime for which Decree has a hook.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Runtime {
     /// Python.
     Python,

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// One value to put into the body. Set exactly one of `generate` and `upstream`.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Enrichment {
     /// JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the
     /// client. Missing parent objects are created. The pointers of one list must not overlap.
@@ -34,7 +33,6 @@ pub struct Enrichment {
 /// A value that the sidecar generates. UUID: a random UUID. Time: the receiving sidecar's clock, in RFC 3339
 /// format.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Generate {
     /// A random UUID.
     #[serde(rename = "UUID")]

@@ -21,7 +21,6 @@ use super::tls::ClientTls;
     validation = Rule::new("(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1")
         .message("import may have only one of s3, azure and gcs. Remove the others.")
 )]
-#[non_exhaustive]
 pub struct Import {
     /// The position at which this engine's own log starts. It must be at least the number that `decree export`
     /// prints, so that positions never go back. Required with a bucket. Otherwise `decree import` sets it if it is
@@ -71,7 +70,6 @@ impl Import {
 
 /// A blob in Azure Blob Storage.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AzureObject {
     /// The container, and how to reach it.
     #[serde(flatten)]
@@ -85,7 +83,6 @@ pub struct AzureObject {
 
 /// An object in Google Cloud Storage.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GcsObject {
     /// The bucket, and how to reach it.
     #[serde(flatten)]
@@ -99,7 +96,6 @@ pub struct GcsObject {
 
 /// An object in Amazon S3 or on a compatible server.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct S3Object {
     /// URL of an S3-compatible server, for example `http://minio:9000`. Default: Amazon S3.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// Selects the commands that have one of the types or match one of the rules.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Receive {
     /// Exact CloudEvents types, at most 32. Decree's own are `dev.decree.schedule` for a scheduled command,
     /// `dev.decree.totals` for totals, `dev.decree.http` for a replicated request, and `dev.decree.command` for
@@ -23,7 +22,6 @@ pub struct Receive {
 /// Selects HTTP requests.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ReceiveRule {
     /// HTTP methods to match, at most 8. Case is ignored. Default: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -40,7 +38,6 @@ pub struct ReceiveRule {
 /// position where it is added. A class that you add to an existing engine requires Now. Cannot be changed.
 /// Default: Beginning. See docs/reference/lifecycle.md#add-a-class.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum StartAt {
     /// At the log's first entry.
     #[default]

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// How a new revision of the application takes over.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Rollout {
     /// Replay: a new pod replays earlier commands with its own code. Handover: the active pods stop and take a
     /// snapshot, from which the new revision continues. Handover requires `snapshot`. Default: Replay.
@@ -35,7 +34,6 @@ pub struct Rollout {
 
 /// Where a new revision's state comes from.
 #[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Strategy {
     /// It replays earlier commands.
     #[default]
@@ -49,7 +47,6 @@ pub enum Strategy {
 /// timestamps at its first start. FirstPod requires the class's `snapshot`, cannot be combined with `startAt:
 /// Now`, and has an effect only when the engine is created. Default: EachPod.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum InitialState {
     /// Each application creates its own.
     EachPod,
@@ -60,7 +57,6 @@ pub enum InitialState {
 /// The revisions of a class that uses handovers, or has had one.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct RolloutStatus {
     /// Name of the class.
     pub class: String,

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// Proposes one command for each due time.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Schedule {
     /// A DNS label that names the schedule in its commands' IDs. Must be unique in the engine.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
@@ -25,7 +24,6 @@ pub struct Schedule {
 /// The request of a scheduled command.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ScheduledRequest {
     /// HTTP method, for example POST.
     #[schemars(length(min = 1, max = 20), pattern(r"^[A-Za-z][A-Za-z-]*$"))]

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// Sends a class's events to another class or to an HTTP endpoint, in log order.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Subscription {
     /// A DNS label that is unique in the engine. Changing it, `from.class` or `to.class` starts a new
     /// subscription and discards unsent events.
@@ -32,7 +31,6 @@ pub struct Subscription {
 /// The events that a subscription selects.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Source {
     /// The class that emits the events.
     #[schemars(length(min = 1, max = 63))]
@@ -61,7 +59,6 @@ pub struct Source {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.upstream) != has(self.class)")
     .message("exactly one of upstream and class is required. Use one subscription for each receiver."))]
-#[non_exhaustive]
 pub struct Destination {
     /// The entry of `spec.upstreams` that receives each event as a POST, at least once.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +85,6 @@ pub struct Destination {
 /// How a request carries the event. Binary: the attributes are `ce-` headers, and the body is the data.
 /// Structured: the body is the whole CloudEvent in JSON. Only with `upstream`. Default: Binary.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ContentMode {
     /// The body is the event's data, and the attributes are headers.
     Binary,
@@ -98,7 +94,6 @@ pub enum ContentMode {
 
 /// Reference to a webhook's signing secret.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SigningSecret {
     /// Name of a Secret in the engine's namespace.
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
@@ -113,7 +108,6 @@ pub struct SigningSecret {
 /// The progress of a subscription.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SubscriptionStatus {
     /// Name of the subscription.
     pub name: String,

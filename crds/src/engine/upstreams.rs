@@ -72,7 +72,6 @@ pub struct Upstream {
 
 /// How calls are signed for an AWS service.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SigV4 {
     /// The service's signing name, such as `bedrock` or `sagemaker`.
     #[schemars(length(min = 1, max = 64), pattern(r"^[-a-zA-Z0-9]+$"))]

@@ -61,7 +61,6 @@ pub struct ResponseFingerprint(u32);
 /// What an agent remembers about a command that its application has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct AnsweredCommand {
     /// The command's position.
     pub position: Position,

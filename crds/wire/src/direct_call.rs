@@ -56,7 +56,6 @@ const CACHED_HOSTS: &[&str] = &[
 /// An address that commands call directly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct DirectCall {
     /// `http` or `https`, or `tcp` for a connection that no covered HTTP client made.
     pub scheme: String,

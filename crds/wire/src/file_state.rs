@@ -50,7 +50,6 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'#').add(b'=');
 
 /// A file, a directory with many files, or a table in a SQLite database.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Part {
     /// The path within the volume. That of a directory ends with `/`.
     pub file: String,

@@ -227,7 +227,6 @@ pub struct Withheld {
 /// What an agent knows about the skip of the command that is held, or else blocks it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct SkipFacts {
     /// The command's position, once the agent has searched the log.
     pub command: Option<Position>,

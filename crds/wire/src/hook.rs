@@ -144,12 +144,12 @@ pub const GENERATOR: u32 = 1;
 /// Each task and thread job has its own random values.
 const GENERATOR_2: u32 = 2;
 /// The generator whose values depend on neither a process's one-time work nor its speed.
-pub const GENERATOR_4: u32 = 4;
+pub(crate) const GENERATOR_4: u32 = 4;
 /// Adds the monotonic clock, SQL's values in Node and Java, and nonces that depend on a signature's key and message. The
 /// sidecar also waits for handlers, and checks which process serves.
-pub const GENERATOR_5: u32 = 5;
+pub(crate) const GENERATOR_5: u32 = 5;
 /// A command lasts until its handler ends, so that its calls after the response are recorded too.
-pub const GENERATOR_6: u32 = 6;
+pub(crate) const GENERATOR_6: u32 = 6;
 /// A job in a Python child process draws its random numbers from its command's entropy. Calls can be routed and streamed.
 pub const GENERATOR_7: u32 = 7;
 /// The generator of a new log at the newest protocol level.
@@ -175,7 +175,6 @@ pub const PROBE_PATH: &str = "/.decree/hook";
 
 /// A behavior that one generator introduces, and every later one keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Capability {
     /// Each task and thread job has its own random values, which a class with keys needs.
     TaskEntropy,
@@ -234,7 +233,7 @@ pub fn choose_generator(named: Option<u32>, current: Option<u32>, level: u32) ->
 
 /// Whether settings at this protocol `level` can name `generator`.
 #[must_use]
-pub fn is_valid_generator(generator: u32, level: u32) -> bool {
+pub(crate) fn is_valid_generator(generator: u32, level: u32) -> bool {
     match generator {
         GENERATOR => true,
         GENERATOR_2 => LogCapability::Generator2.is_in(level),
@@ -278,7 +277,6 @@ pub fn decode_entropy(attribute: &str) -> Option<(u32, &str)> {
 
 /// A runtime for which Decree has a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Runtime {
     /// Python 3.9 or later.
     Python,

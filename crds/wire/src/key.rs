@@ -58,7 +58,6 @@ impl std::fmt::Display for Key {
 /// Which commands of a class may overlap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Concurrency {
     /// Maximum number of commands in flight.
     pub limit: u32,
@@ -74,7 +73,6 @@ pub struct Concurrency {
 /// Where matching requests have their key. The first match wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct KeyRule {
     /// HTTP methods.
     pub methods: Vec<String>,
@@ -88,7 +86,6 @@ pub struct KeyRule {
 /// The part of a request that has its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum KeySource {
     /// A segment of the path, counted from 1.
     Segment(u32),

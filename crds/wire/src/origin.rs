@@ -19,7 +19,6 @@ use crate::position::{EngineName, Position};
 /// The origin of imported entries. The sidecars add it to the imported settings, and later settings keep it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Origin {
     /// The first engine of this history. It stays the default source of commands, so that retries are deduplicated.
     pub engine: EngineName,

@@ -7,7 +7,6 @@ use crate::heartbeat::{Trouble, reason};
 /// The intervals that pacing has lengthened. The others are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Paced {
     /// The time in milliseconds after a snapshot during which the number of commands makes no other one due.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -13,7 +13,6 @@ use crate::spelling::may_reach;
 /// What a class receives besides its own clients' commands and the events that subscriptions address to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Receive {
     /// The commands with one of these types.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -29,7 +28,6 @@ pub struct Receive {
 /// Selects HTTP requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReceiveRule {
     /// HTTP methods. Empty selects all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

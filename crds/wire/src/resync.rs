@@ -18,7 +18,6 @@ const MAX_NAME: usize = 253;
 /// at, and has no effect once a resync or a handover has completed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Resync {
     /// The name of the pod whose state is kept.
     pub pod: String,
@@ -43,7 +42,6 @@ impl fmt::Display for Resync {
 /// The text is not that of a [`Resync`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected POD/UID/INSTANCE/ACTIVATION, optionally followed by /release")]
-#[non_exhaustive]
 pub struct InvalidResync;
 
 impl FromStr for Resync {
@@ -81,7 +79,6 @@ pub fn choose_verifier<'a>(pods: impl IntoIterator<Item = (&'a str, bool)>) -> O
 /// A completed resync.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Resynced {
     /// What was asked for.
     pub request: Resync,
@@ -92,7 +89,6 @@ pub struct Resynced {
 /// Why a request has not taken effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ResyncFailure {
     /// What was asked for.
     pub request: Resync,

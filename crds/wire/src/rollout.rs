@@ -22,7 +22,6 @@ pub fn is_revision(name: &str) -> bool {
 /// The configuration of a class whose rollout strategy is `Handover`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Rollout {
     /// The revision that should become the active one, if that is known.
     pub wanted: Option<String>,
@@ -56,7 +55,6 @@ impl Default for Rollout {
 /// The configuration of a class whose agents are to get one agent's state, under either rollout strategy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct StateSharing {
     /// The log's first settings may have [`awaits_origin`](crate::settings::ClassExtensions::awaits_origin), so an agent
     /// must read them before its application starts.
@@ -78,7 +76,6 @@ impl Default for StateSharing {
 /// The part of the log that one revision applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Activation {
     /// The number of handovers, resyncs and shared first starts up to this one.
     pub number: u32,
@@ -94,7 +91,6 @@ pub struct Activation {
 
 /// What an agent does for its class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Role {
     /// It applies commands.
     #[default]
@@ -109,7 +105,6 @@ pub enum Role {
 
 /// How far a handover has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Step {
     /// The active agents finish the earlier commands, and vote.
     Stopping,
@@ -126,7 +121,6 @@ pub enum Step {
 /// The last aborted handover since the activation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Failure {
     /// The revision that was to become active.
     pub revision: String,
@@ -141,7 +135,6 @@ pub struct Failure {
 /// What an agent knows about the revisions of its class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct RolloutReport {
     /// The agent's own revision.
     pub revision: String,

@@ -27,7 +27,6 @@ const NEVER_DUE: &str = "is never due: check its day and month";
 /// A request and its due times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Schedule {
     /// When the request is due.
     pub timetable: Timetable,
@@ -75,7 +74,6 @@ impl Schedule {
 /// A cron expression in a time zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Timetable {
     /// What a Kubernetes CronJob accepts, or six fields that begin with the seconds.
     pub cron: String,
@@ -171,7 +169,7 @@ impl DueTimes {
 
     /// The last due time that is not after `time`. For an interval, use [`Self::last_between`].
     #[must_use]
-    pub fn last_until(&self, time: i64) -> Option<i64> {
+    pub(crate) fn last_until(&self, time: i64) -> Option<i64> {
         let Rule::Cron(cron) = &self.rule else { return None };
         let found = cron.find_previous_occurrence(&self.whole_second(time)?, true);
         Some(found.ok()?.timestamp().as_millisecond())
@@ -207,7 +205,6 @@ impl DueTimes {
 
 /// The payload of a record of type [`crate::attributes::TYPE_SCHEDULE`]. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Trigger {
     /// The schedule's name.
     pub schedule: String,

@@ -182,7 +182,6 @@ impl Settings {
 
 /// The settings that apply to every class. The log stores them in [`ClassExtensions`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EngineSettings {
     /// The schedules, by name.
     pub schedules: BTreeMap<String, Schedule>,
@@ -307,7 +306,6 @@ pub struct ClassSettings {
 /// The settings of a class that the log stores under the key `extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ClassExtensions {
     /// Set if commands carry their time and entropy to a [hook](crate::hook).
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -387,7 +385,6 @@ impl ClassExtensions {
 /// How the commands of a deterministic class get their entropy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct HookSettings {
     /// See [`crate::hook::is_valid_generator`].
     pub generator: u32,

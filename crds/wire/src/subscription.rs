@@ -30,7 +30,6 @@ const SECRET_PREFIX: &str = "whsec_";
 /// A subscription in the settings of the class whose events it selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Subscription {
     /// The methods of the requests whose events are selected. Empty selects every command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -157,7 +156,6 @@ pub fn signing_keys(text: &str) -> Option<Vec<Vec<u8>>> {
 /// A subscription's HTTP endpoint. It is in the sidecar configuration, so a correction also applies to the backlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Webhook {
     /// The upstream's name.
     pub upstream: String,
@@ -179,7 +177,6 @@ pub struct Webhook {
 
 /// An event that was passed over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Refusal {
     /// The command that caused it.
     pub cause: Position,
@@ -196,7 +193,6 @@ pub struct Refusal {
 /// What an agent knows about a subscription to its class's events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct SubscriptionReport {
     /// The subscription's name.
     pub name: String,

@@ -128,7 +128,7 @@ impl Image {
         self
     }
 
-    pub fn with_user(mut self, user: &str) -> Self {
+    pub(crate) fn with_user(mut self, user: &str) -> Self {
         user.clone_into(&mut self.user);
         self
     }

@@ -16,7 +16,7 @@ use crate::cluster::{BROKERS, TestCluster, broker_address, broker_name};
 use crate::util::log_file;
 
 /// Listener ports. The SASL listeners support SCRAM-SHA-512, PLAIN and OAUTHBEARER.
-pub const PLAINTEXT: u16 = 9092;
+pub(crate) const PLAINTEXT: u16 = 9092;
 pub const TLS: u16 = 9093;
 pub const MUTUAL_TLS: u16 = 9094;
 pub const SASL: u16 = 9095;
@@ -25,7 +25,7 @@ pub const SASL_TLS: u16 = 9096;
 pub(crate) const MOVED_PORT: u16 = 9192;
 
 /// SASL user names and passwords. `ADMIN` is a superuser, and `USER` is subject to ACLs.
-pub const ADMIN: (&str, &str) = ("admin", "admin-secret");
+pub(crate) const ADMIN: (&str, &str) = ("admin", "admin-secret");
 pub const USER: (&str, &str) = ("decree", "decree-secret");
 
 /// The scope that an OAuth token needs.

@@ -20,7 +20,7 @@ pub struct Release {
 
 impl Release {
     /// The first commit of 0.1.0.
-    pub const FIRST: Self = Self { commit: "768797b", level: 2, has_cli: false };
+    pub(crate) const FIRST: Self = Self { commit: "768797b", level: 2, has_cli: false };
     /// The second commit of 0.1.0, which adds snapshots.
     pub const WITH_SNAPSHOTS: Self = Self { commit: "b4f0fd5", level: 6, has_cli: false };
     pub const V0_2: Self = Self { commit: "04099b7a", level: 10, has_cli: true };

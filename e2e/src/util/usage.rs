@@ -53,7 +53,7 @@ pub fn peak_anonymous_kib(pid: u32) -> Result<u64> {
 }
 
 /// File-backed resident memory, which is shared with other processes that run the same binary.
-pub fn program_kib(pid: u32) -> Result<u64> {
+pub(crate) fn program_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "RssFile:")
 }
 

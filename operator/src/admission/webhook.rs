@@ -112,7 +112,7 @@ pub enum Error {
 }
 
 /// The admission routes. The caller keeps the `engines` store up to date.
-pub fn admission_routes(
+pub(crate) fn admission_routes(
     sidecar: Sidecar,
     client: Client,
     engines: Store<DecisionEngine>,
@@ -124,7 +124,7 @@ pub fn admission_routes(
 
 /// Adds `Connection: close` to responses once `shutdown` is cancelled, so that clients reconnect to another
 /// replica.
-pub fn close_on_shutdown(routes: Router, shutdown: CancellationToken) -> Router {
+pub(crate) fn close_on_shutdown(routes: Router, shutdown: CancellationToken) -> Router {
     routes.layer(map_response(move |mut response: Response| {
         if shutdown.is_cancelled() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

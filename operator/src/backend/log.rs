@@ -112,7 +112,7 @@ pub enum Error {
 impl Error {
     /// Whether the same call may succeed later.
     #[must_use]
-    pub fn retryable(&self) -> bool {
+    pub(crate) fn retryable(&self) -> bool {
         match self {
             Self::Unreachable(_)
             | Self::Unauthenticated(_)
@@ -129,7 +129,7 @@ impl Error {
 
     /// Whether the failure is caused by credentials or TLS trust.
     #[must_use]
-    pub fn is_credential_error(&self) -> bool {
+    pub(crate) fn is_credential_error(&self) -> bool {
         matches!(
             self,
             Self::Unauthenticated(_) | Self::Untrusted(_) | Self::NoCredentials { .. } | Self::Unusable(_)
@@ -138,7 +138,7 @@ impl Error {
 
     /// Whether a failed request to create a topic definitely created none.
     #[must_use]
-    pub fn created_nothing(&self) -> bool {
+    pub(crate) fn created_nothing(&self) -> bool {
         matches!(self, Self::Exists(_) | Self::Unauthorized(_) | Self::Invalid(_))
     }
 

@@ -69,7 +69,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the cluster cannot be used. The log may have been started.
-    pub async fn start_log(&self, name: &str) -> Result<String, Error> {
+    pub(crate) async fn start_log(&self, name: &str) -> Result<String, Error> {
         self.provision(name, Retention::Unlimited).await?;
         Ok(LogTopic::start(&self.connection, name).await?.id)
     }
@@ -78,7 +78,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the log cannot be read or was replaced.
-    pub async fn scan(&self, name: &str, id: &str, from: u64) -> Result<Scan, Error> {
+    pub(crate) async fn scan(&self, name: &str, id: &str, from: u64) -> Result<Scan, Error> {
         let log = LogTopic::find(&self.connection, name).await?;
         if log.id != id {
             return Err(Error::Replaced(name.to_owned()));

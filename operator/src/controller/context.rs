@@ -105,7 +105,7 @@ impl std::fmt::Debug for Stores {
 
 impl Stores {
     /// Waits for every store's initial sync. Returns `false` if a watch ended.
-    pub async fn wait_until_synced(&self) -> bool {
+    pub(crate) async fn wait_until_synced(&self) -> bool {
         let Self { engines, groups, pods, services, budgets, policies } = self;
         let kinds = futures::join!(wait_for_sync(engines), wait_for_sync(groups));
         let (pods, services, budgets, policies) = futures::join!(
@@ -141,7 +141,7 @@ impl Context {
     }
 
     /// Requests a reconcile of the engine. If the queue is full, the engine waits for its next periodic one.
-    pub fn trigger_reconcile(&self, name: EngineName) {
+    pub(crate) fn trigger_reconcile(&self, name: EngineName) {
         if self.engines_due.try_send(name).is_err() {
             tracing::debug!("reconcile queue is full; dropping the trigger");
         }

@@ -297,7 +297,7 @@ fn is_transient(
 /// The controller's error policy: logs the error and requeues after a fixed delay.
 #[must_use]
 #[allow(clippy::needless_pass_by_value)] // the controller dictates this signature
-pub fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Context>) -> Action {
+pub(crate) fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Context>) -> Action {
     let cause = causes(error).join(": ");
     tracing::warn!(engine = %name_of(object.as_ref()), %error, cause, "reconcile failed");
     Action::requeue(RETRY_DELAY)
@@ -305,6 +305,6 @@ pub fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Context>) -> 
 
 /// The object's namespace and name.
 #[must_use]
-pub fn name_of<K: Resource>(object: &K) -> EngineName {
+pub(crate) fn name_of<K: Resource>(object: &K) -> EngineName {
     EngineName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
 }

@@ -324,7 +324,7 @@ fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatu
 /// Logs a failed reconcile and schedules a retry.
 #[must_use]
 #[allow(clippy::needless_pass_by_value)] // The controller requires this signature.
-pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> Action {
+pub(crate) fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> Action {
     let cause = causes(error).join(": ");
     tracing::warn!(group = %name_of(object.as_ref()), %error, cause, "reconcile failed");
     Action::requeue(RETRY_DELAY)
@@ -332,6 +332,6 @@ pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> 
 
 /// The group's namespace and name.
 #[must_use]
-pub fn name_of(object: &ConsensusGroup) -> GroupName {
+pub(crate) fn name_of(object: &ConsensusGroup) -> GroupName {
     GroupName::of(object)
 }

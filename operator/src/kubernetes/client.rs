@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// Fails if no Kubernetes client configuration is found.
-pub async fn limited_client() -> Result<Client, kube::Error> {
+pub(crate) async fn limited_client() -> Result<Client, kube::Error> {
     let config = Config::infer().await.map_err(kube::Error::InferConfig)?;
     let client = ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(REQUEST_TIMEOUT));
     Ok(client.with_layer(&ConcurrencyLimitLayer::new(MAX_CONCURRENT_REQUESTS)).build())

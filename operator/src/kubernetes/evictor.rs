@@ -98,7 +98,7 @@ impl Evictor {
     ///
     /// # Errors
     /// If the patch fails.
-    pub async fn mark_uninjected(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
+    pub(crate) async fn mark_uninjected(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"uid": uid, "labels": {labels::UNINJECTED: "true"}}});
         patch_metadata(&api, pod, patch).await
@@ -109,7 +109,7 @@ impl Evictor {
     ///
     /// # Errors
     /// If the patch fails.
-    pub async fn refresh_volumes(
+    pub(crate) async fn refresh_volumes(
         &self,
         namespace: &str,
         pod: &str,
@@ -129,7 +129,7 @@ impl Evictor {
     ///
     /// # Errors
     /// Returns a user-facing reason if the webhook was not called or the check was inconclusive.
-    pub async fn check_injection(&self) -> Result<(), String> {
+    pub(crate) async fn check_injection(&self) -> Result<(), String> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",

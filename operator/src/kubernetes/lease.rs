@@ -47,7 +47,7 @@ impl Leadership {
     }
 
     /// Resolves when this process becomes the leader. Stays pending if the election ends first.
-    pub async fn acquired(&self) {
+    pub(crate) async fn acquired(&self) {
         let mut until = self.until.clone();
         if until.wait_for(Option::is_some).await.is_err() {
             std::future::pending::<()>().await;
@@ -84,7 +84,7 @@ struct Known {
 }
 
 /// Acquires and renews the Lease.
-pub struct Elector {
+pub(crate) struct Elector {
     api: Api<Lease>,
     name: String,
     identity: String,
@@ -103,7 +103,12 @@ impl std::fmt::Debug for Elector {
 impl Elector {
     /// Creates an elector with `pod` as its holder identity. The election starts with [`Elector::run`].
     #[must_use]
-    pub fn new(client: Client, namespace: &str, config: Config, pod: Option<&str>) -> (Self, Leadership) {
+    pub(crate) fn new(
+        client: Client,
+        namespace: &str,
+        config: Config,
+        pod: Option<&str>,
+    ) -> (Self, Leadership) {
         let (until, receiver) = watch::channel(None);
         let identity = pod.map_or_else(|| format!("process-{}", std::process::id()), str::to_owned);
         let api = Api::namespaced(client, namespace);
@@ -115,7 +120,7 @@ impl Elector {
     ///
     /// # Errors
     /// Fails if the Lease was held and then lost.
-    pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
+    pub(crate) async fn run(self, stop: CancellationToken) -> Result<(), Error> {
         let mut known = Known::default();
         loop {
             // A slow attempt has already used up part of the renew deadline, so its duration counts as waiting.
@@ -246,7 +251,7 @@ impl Elector {
 ///
 /// # Errors
 /// Fails if an API request fails.
-pub async fn seize(
+pub(crate) async fn seize(
     client: Client,
     namespace: &str,
     config: &Config,

@@ -58,7 +58,7 @@ pub(crate) fn has_ready_condition(pod: &Pod) -> bool {
 
 /// Whether the scheduler has not been able to place the pod yet.
 #[must_use]
-pub fn is_unscheduled(pod: &Pod) -> bool {
+pub(crate) fn is_unscheduled(pod: &Pod) -> bool {
     has_condition(pod, "PodScheduled", "False")
 }
 

@@ -30,11 +30,11 @@ pub fn format_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 
 /// Collects the validation errors of a spec.
 #[derive(Debug, Default)]
-pub struct ValidationErrors(Vec<String>);
+pub(crate) struct ValidationErrors(Vec<String>);
 
 impl ValidationErrors {
     /// Adds `error` unless `condition` is true.
-    pub fn require(&mut self, condition: bool, error: impl Into<String>) {
+    pub(crate) fn require(&mut self, condition: bool, error: impl Into<String>) {
         if !condition {
             self.0.push(error.into());
         }
@@ -48,7 +48,7 @@ impl ValidationErrors {
 
     /// Joins all errors into one message. Returns `None` if there are none.
     #[must_use]
-    pub fn into_message(self) -> Option<String> {
+    pub(crate) fn into_message(self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.0.join("; "))
     }
 }
@@ -75,16 +75,16 @@ pub struct Alert {
 impl Problem {
     /// A problem that an administrator must fix.
     #[must_use]
-    pub fn needs_action(reason: &'static str, message: String) -> Self {
+    pub(crate) fn needs_action(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Resolution::Person }
     }
 
     /// A problem that may resolve on its own.
     #[must_use]
-    pub fn transient(reason: &'static str, message: String) -> Self {
+    pub(crate) fn transient(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Resolution::Time }
     }
 }
 
 /// Group conditions that are also shown on the engine.
-pub const ENGINE_CONDITIONS: [&str; 3] = ["LogEphemeral", "QuorumLost", "Recovered"];
+pub(crate) const ENGINE_CONDITIONS: [&str; 3] = ["LogEphemeral", "QuorumLost", "Recovered"];

@@ -12,7 +12,7 @@ use crate::model::pod_identity::{FOREIGN_BROKERS, NO_SECRET, is_msk, pod_identit
 use crate::model::spec::{self, Access};
 
 /// The operator's Kafka client ID, as it appears in broker logs.
-pub const KAFKA_CLIENT_ID: &str = "decree-operator";
+pub(crate) const KAFKA_CLIENT_ID: &str = "decree-operator";
 
 /// The only key of a Strimzi user Secret that has the user's name.
 const JAAS_CONFIG: &str = "sasl.jaas.config";
@@ -41,7 +41,7 @@ pub struct Credentials {
 
 /// The agents' Kafka access settings, and the admin's if the spec has them.
 #[must_use]
-pub fn accesses(kafka: &Kafka) -> (Access, Option<Access>) {
+pub(crate) fn accesses(kafka: &Kafka) -> (Access, Option<Access>) {
     let agents = access(kafka.tls.as_ref(), kafka.sasl.as_ref());
     (agents, kafka.admin.as_ref().map(|admin| access(admin.tls.as_ref(), admin.sasl.as_ref())))
 }
@@ -207,7 +207,7 @@ fn jaas_username(config: &str) -> Option<&str> {
 
 /// Converts a SASL mechanism to the Kafka client's type.
 #[must_use]
-pub fn kafka_mechanism(mechanism: Mechanism) -> decree_kafka::Mechanism {
+pub(crate) fn kafka_mechanism(mechanism: Mechanism) -> decree_kafka::Mechanism {
     match mechanism {
         Mechanism::Plain => decree_kafka::Mechanism::Plain,
         Mechanism::ScramSha256 => decree_kafka::Mechanism::ScramSha256,

@@ -61,7 +61,7 @@ pub(super) fn validate(
 }
 
 /// The names of the Secrets that `spec` references.
-pub fn secret_names(spec: &pulsar::Pulsar) -> impl Iterator<Item = String> {
+pub(crate) fn secret_names(spec: &pulsar::Pulsar) -> impl Iterator<Item = String> {
     let tokens = spec.token.iter().chain(&spec.admin_token).map(|token| &token.secret.name);
     tokens.chain(spec.tls.iter().map(|tls| &tls.ca_secret.name)).cloned()
 }

@@ -15,7 +15,6 @@ pub use row::{Reason, Trait};
 
 /// The question that a reason answers, worst first. Normal states have no group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Group {
     /// Requests or events fail or wait.
     NotServing,

@@ -9,7 +9,6 @@ use super::conditions::format_names;
 
 /// Why a command is not skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refusal<'a> {
     /// No agent is blocked on it.
     NotBlocked,
@@ -76,7 +75,7 @@ pub fn affected<'a>(mut classes: Vec<&'a str>, unaffected: &[String]) -> Vec<&'a
 
 /// Whether a skip must wait for the end of a handover, whose snapshot may include the command.
 #[must_use]
-pub fn awaits_handover(report: &RolloutReport) -> bool {
+pub(crate) fn awaits_handover(report: &RolloutReport) -> bool {
     report.step.is_some_and(|step| step != Step::Replaying)
 }
 

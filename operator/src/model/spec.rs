@@ -127,7 +127,7 @@ pub struct Tls {
 impl Access {
     /// Whether the client authenticates, with SASL or a client certificate.
     #[must_use]
-    pub fn authenticates(&self) -> bool {
+    pub(crate) fn authenticates(&self) -> bool {
         self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.client.is_some())
     }
 }

@@ -14,7 +14,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const CA_LIFETIME: Duration = Duration::from_secs(5 * 365 * DAY.as_secs());
 const LEAF_LIFETIME: Duration = Duration::from_secs(90 * DAY.as_secs());
 /// Certificates are backdated by this much, to tolerate a clock that is an hour or more behind.
-pub const SKEW: Duration = Duration::from_secs(2 * 60 * 60);
+pub(crate) const SKEW: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// A CA certificate and its private key, in PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -111,13 +111,13 @@ pub fn swap(material: &Material, profile: &Profile, now: SystemTime) -> Result<M
 
 /// Removes the previous CAs from the bundle.
 #[must_use]
-pub fn retire(material: &Material) -> Material {
+pub(crate) fn retire(material: &Material) -> Material {
     Material { previous: String::new(), ..material.clone() }
 }
 
 /// A certificate's creation time, given its backdated `notBefore`.
 #[must_use]
-pub fn created_at(not_before: SystemTime) -> SystemTime {
+pub(crate) fn created_at(not_before: SystemTime) -> SystemTime {
     not_before + SKEW
 }
 
@@ -179,7 +179,7 @@ fn issue_leaf(
 }
 
 /// Sets the validity period, from [`SKEW`] before `now` until `lifetime` after it.
-pub fn set_validity(params: &mut CertificateParams, now: SystemTime, lifetime: Duration) {
+pub(crate) fn set_validity(params: &mut CertificateParams, now: SystemTime, lifetime: Duration) {
     params.not_before = (now - SKEW).into();
     params.not_after = (now + lifetime).into();
 }

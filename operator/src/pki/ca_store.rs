@@ -36,7 +36,7 @@ pub enum Error {
 
 /// A CA stored in a Secret.
 #[derive(Clone)]
-pub struct CaStore {
+pub(crate) struct CaStore {
     client: Client,
     namespace: String,
     name: String,
@@ -56,7 +56,7 @@ impl fmt::Debug for CaStore {
 impl CaStore {
     /// Uses the existing Secret `name`. The operator never creates it.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         client: Client,
         namespace: String,
         name: String,
@@ -68,13 +68,13 @@ impl CaStore {
 
     /// The Secrets API for the Secret's namespace.
     #[must_use]
-    pub fn secrets(&self) -> Api<Secret> {
+    pub(crate) fn secrets(&self) -> Api<Secret> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
     /// The Secret's name.
     #[must_use]
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
@@ -82,7 +82,7 @@ impl CaStore {
     ///
     /// # Errors
     /// Fails if the Secret does not exist, or the request fails or times out.
-    pub async fn fetch(&self) -> Result<Secret, Error> {
+    pub(crate) async fn fetch(&self) -> Result<Secret, Error> {
         let found = timeout(REQUEST_TIMEOUT, self.secrets().get(&self.name)).await;
         let found = found.map_err(|_| Error::TooSlow(self.name.clone()))?;
         found.map_err(|source| match source {
@@ -98,7 +98,7 @@ impl CaStore {
     ///
     /// # Errors
     /// Fails if certificates cannot be generated or stored.
-    pub async fn reconcile(
+    pub(crate) async fn reconcile(
         &self,
         stored: Secret,
         in_use: Option<&Material>,

@@ -6,7 +6,7 @@ use rcgen::ExtendedKeyUsagePurpose;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 /// Lifetime of a sidecar certificate. Long enough to survive an overnight operator outage.
-pub const PEER_CERT_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const PEER_CERT_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A subject alternative name (SAN) of the leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -148,7 +148,7 @@ fn has_san(certificate: &X509Certificate<'_>, name: &Name) -> bool {
 
 /// When the announced CA was created, or `None` if it is absent or invalid.
 #[must_use]
-pub fn announced_at(material: &Material) -> Option<SystemTime> {
+pub(crate) fn announced_at(material: &Material) -> Option<SystemTime> {
     let next = pem(&material.next.as_ref()?.certificate)?;
     let not_before = next.parse_x509().ok()?.validity().not_before.timestamp();
     Some(ca::created_at(time(not_before)))

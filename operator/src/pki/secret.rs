@@ -33,7 +33,7 @@ pub fn read(secret: &Secret) -> Option<Material> {
 
 /// Whether the Secret's annotation requests a CA rotation.
 #[must_use]
-pub fn rotation_requested(secret: &Secret) -> bool {
+pub(crate) fn rotation_requested(secret: &Secret) -> bool {
     secret.annotations().contains_key(labels::ROTATE_CA)
 }
 
@@ -41,7 +41,7 @@ pub fn rotation_requested(secret: &Secret) -> bool {
 ///
 /// The resource version is kept, so that one of two concurrent writers gets a conflict.
 #[must_use]
-pub fn with_material(mut secret: Secret, material: &Material) -> Secret {
+pub(crate) fn with_material(mut secret: Secret, material: &Material) -> Secret {
     let Material { ca, ca_key, certificate, key, next, previous } = material;
     let mut entries = vec![(CA, ca), (CA_KEY, ca_key), (CERTIFICATE, certificate), (KEY, key)];
     if let Some(next) = next {

@@ -102,7 +102,7 @@ pub enum Error {
 /// Maintains the webhook's certificates. Every operator replica serves them; only the leader creates and
 /// renews them.
 #[derive(Clone)]
-pub struct WebhookCertManager {
+pub(crate) struct WebhookCertManager {
     client: Client,
     config: Config,
     store: CaStore,
@@ -132,7 +132,7 @@ struct ObservedState {
 impl WebhookCertManager {
     /// Performs no I/O. `gate` opens once the API server can call the webhook.
     #[must_use]
-    pub fn new(client: Client, config: Config, leadership: Leadership, gate: Gate) -> Self {
+    pub(crate) fn new(client: Client, config: Config, leadership: Leadership, gate: Gate) -> Self {
         let namespace = config.operator_namespace.clone();
         let name = config.webhook_secret.clone();
         let profile = Profile::webhook(config.names());
@@ -146,7 +146,7 @@ impl WebhookCertManager {
     }
 
     /// Waits for the initial certificate, creating it if needed. Returns `None` if `stop` is cancelled first.
-    pub async fn initialize(&self, stop: &CancellationToken) -> Option<RustlsConfig> {
+    pub(crate) async fn initialize(&self, stop: &CancellationToken) -> Option<RustlsConfig> {
         loop {
             match self.initial_config().await {
                 Ok(Some(server)) => return Some(RustlsConfig::from_config(server)),
@@ -168,7 +168,7 @@ impl WebhookCertManager {
     }
 
     /// Watches the Secret and serves its current certificate until `stop` is cancelled.
-    pub async fn run(self, serving: RustlsConfig, stop: CancellationToken) {
+    pub(crate) async fn run(self, serving: RustlsConfig, stop: CancellationToken) {
         let mut secrets = watch_object(self.store.secrets(), self.store.name()).default_backoff().boxed();
         let all: Api<MutatingWebhookConfiguration> = Api::all(self.client.clone());
         let mut configurations =

@@ -14,7 +14,7 @@ const RESET_AFTER: Duration = Duration::from_secs(900);
 
 /// Backoff state: the number of attempts and the time of the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backoff {
+pub(crate) struct Backoff {
     attempts: u32,
     last: Instant,
 }
@@ -22,14 +22,14 @@ pub struct Backoff {
 impl Backoff {
     /// Records an attempt on top of the `previous` state.
     #[must_use]
-    pub fn after(previous: Option<Self>, now: Instant) -> Self {
+    pub(crate) fn after(previous: Option<Self>, now: Instant) -> Self {
         let previous = previous.filter(|previous| !previous.is_expired(now));
         Self { attempts: previous.map_or(1, |previous| previous.attempts.saturating_add(1)), last: now }
     }
 
     /// Time until the next attempt is allowed, or `None` if it is allowed now.
     #[must_use]
-    pub fn remaining(&self, now: Instant) -> Option<Duration> {
+    pub(crate) fn remaining(&self, now: Instant) -> Option<Duration> {
         let delays = ExponentialBuilder::new().with_min_delay(INITIAL_DELAY).with_max_delay(MAX_DELAY);
         let delay = delays.without_max_times().build().nth(self.attempts.saturating_sub(1).min(8) as usize)?;
         delay.checked_sub(now.saturating_duration_since(self.last)).filter(|remaining| !remaining.is_zero())
@@ -37,7 +37,7 @@ impl Backoff {
 
     /// Whether the backoff has expired and can be dropped.
     #[must_use]
-    pub fn is_expired(&self, now: Instant) -> bool {
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last) >= RESET_AFTER
     }
 }

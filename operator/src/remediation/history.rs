@@ -59,7 +59,7 @@ pub struct EvictionHistory {
 impl EvictionHistory {
     /// Records an accepted eviction. The owner's backoff grows only if the pod was never ready, which
     /// suggests that evictions are not helping.
-    pub fn record_eviction(&mut self, pod: &str, owner: &str, now: Instant) {
+    pub(crate) fn record_eviction(&mut self, pod: &str, owner: &str, now: Instant) {
         self.evicted.insert(pod.to_owned(), now);
         let previous = if self.ready.contains(pod) { None } else { self.owners.get(owner).copied() };
         self.owners.insert(owner.to_owned(), Backoff::after(previous, now));
@@ -75,18 +75,18 @@ impl EvictionHistory {
     }
 
     /// Records the eviction of an uninjected pod of `owner`. `existing` holds the UIDs of the existing pods.
-    pub fn record_uninjected_eviction(&mut self, owner: &str, existing: BTreeSet<String>) {
+    pub(crate) fn record_uninjected_eviction(&mut self, owner: &str, existing: BTreeSet<String>) {
         self.uninjected.insert(owner.to_owned(), existing);
     }
 
     /// Counts an evicted agent as unavailable until its replacement appears, with no timeout.
-    pub fn await_replacement(&mut self, pod: &str, awaited: AwaitedReplacement) {
+    pub(crate) fn await_replacement(&mut self, pod: &str, awaited: AwaitedReplacement) {
         self.awaited.insert(pod.to_owned(), awaited);
     }
 
     /// Matches new pods to evicted ones. Any new agent of the class counts as a replacement, because a
     /// rollout changes the owner. Each new pod replaces only one evicted pod.
-    pub fn match_replacements(&mut self, engine: &Engine, all_pods: &[Arc<Pod>]) {
+    pub(crate) fn match_replacements(&mut self, engine: &Engine, all_pods: &[Arc<Pod>]) {
         for pod in all_pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod)) {
             let Some(uid) = pod.uid() else { continue };
             let Some(class) = pods::class(pod, engine) else { continue };
@@ -108,7 +108,7 @@ impl EvictionHistory {
     /// Kubernetes only counts the desired replicas of controllers that still have a pod, so pods of other
     /// controllers are still awaited. So is an evicted pod that is still in `all_pods`, since it may have been
     /// counted.
-    pub fn mark_complete(&mut self, class: &str, all_pods: &[Arc<Pod>]) {
+    pub(crate) fn mark_complete(&mut self, class: &str, all_pods: &[Arc<Pod>]) {
         let exists = |uid: &str| all_pods.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid));
         let owners = || all_pods.iter().filter_map(|pod| pods::owner(pod));
         let is_counted = |name: &str| owners().any(|owner| format!("{} {}", owner.kind, owner.name) == name);
@@ -132,20 +132,20 @@ impl EvictionHistory {
     }
 
     /// Records a refused eviction.
-    pub fn record_refusal(&mut self, pod: &str, why: String, now: Instant) {
+    pub(crate) fn record_refusal(&mut self, pod: &str, why: String, now: Instant) {
         let previous = self.refused.get(pod).map(|(backoff, _)| *backoff);
         self.refused.insert(pod.to_owned(), (Backoff::after(previous, now), why));
     }
 
     /// Whether the pod's eviction was accepted so recently that the watch may not show it yet.
     #[must_use]
-    pub fn was_evicted(&self, pod: &str, now: Instant) -> bool {
+    pub(crate) fn was_evicted(&self, pod: &str, now: Instant) -> bool {
         self.evicted.get(pod).is_some_and(|at| now.saturating_duration_since(*at) < WATCH_LAG_TIMEOUT)
     }
 
     /// The remaining eviction backoff for this owner's pods.
     #[must_use]
-    pub fn remaining_backoff(&self, owner: &str, now: Instant) -> Option<Duration> {
+    pub(crate) fn remaining_backoff(&self, owner: &str, now: Instant) -> Option<Duration> {
         self.owners.get(owner)?.remaining(now)
     }
 
@@ -157,12 +157,12 @@ impl EvictionHistory {
 
     /// UIDs of the pods that existed when an uninjected pod of this owner was last evicted.
     #[must_use]
-    pub fn pods_at_uninjected_eviction(&self, owner: &str) -> Option<&BTreeSet<String>> {
+    pub(crate) fn pods_at_uninjected_eviction(&self, owner: &str) -> Option<&BTreeSet<String>> {
         self.uninjected.get(owner)
     }
 
     /// Whether consumer groups are due to be listed. Returning `true` restarts the interval.
-    pub fn groups_due(&mut self, now: Instant) -> bool {
+    pub(crate) fn groups_due(&mut self, now: Instant) -> bool {
         let due = self
             .groups_listed_at
             .is_none_or(|last| now.saturating_duration_since(last) >= GROUP_LIST_INTERVAL);
@@ -182,7 +182,7 @@ impl EvictionHistory {
     }
 
     /// Records that these deleted pods have been cleaned up.
-    pub fn mark_cleaned(&mut self, deleted: &BTreeSet<String>) {
+    pub(crate) fn mark_cleaned(&mut self, deleted: &BTreeSet<String>) {
         self.seen.retain(|pod| !deleted.contains(pod));
     }
 

@@ -45,7 +45,7 @@ impl InDoubtDelivery {
 
 /// Delivery attempts per position, counted across successive pods.
 #[derive(Clone, Debug, Default)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     counts: BTreeMap<InDoubtDelivery, AttemptCount>,
     /// Whether the previous operator's counts have been loaded.
     resumed: bool,
@@ -65,7 +65,7 @@ impl Attempts {
     ///
     /// `existing` yields the UIDs of the existing pods. They are not counted as replacements, because one
     /// attempt too many does less harm than one too few.
-    pub fn resume(
+    pub(crate) fn resume(
         &mut self,
         stored: &[AttemptsStatus],
         existing: impl Iterator<Item = String>,
@@ -86,7 +86,7 @@ impl Attempts {
 
     /// The counts to store in the status for the next operator.
     #[must_use]
-    pub fn to_status(&self) -> Vec<AttemptsStatus> {
+    pub(crate) fn to_status(&self) -> Vec<AttemptsStatus> {
         let stored =
             self.counts.iter().map(|(InDoubtDelivery { class, log, position }, count)| AttemptsStatus {
                 class: class.clone(),
@@ -101,7 +101,7 @@ impl Attempts {
     }
 
     /// Records that `pod` was evicted because of `delivery`. `existing` holds the UIDs of the existing pods.
-    pub fn record_eviction(
+    pub(crate) fn record_eviction(
         &mut self,
         delivery: &InDoubtDelivery,
         pod: &str,
@@ -119,7 +119,12 @@ impl Attempts {
 
     /// Agents that must not be evicted again, by pod UID, because their class has used up `maxAttempts` at
     /// their position.
-    pub fn poisoned(&mut self, engine: &Engine, view: &View, now: Instant) -> BTreeMap<String, Trouble> {
+    pub(crate) fn poisoned(
+        &mut self,
+        engine: &Engine,
+        view: &View,
+        now: Instant,
+    ) -> BTreeMap<String, Trouble> {
         self.counts.retain(|_, count| now.saturating_duration_since(count.last) < RETENTION);
         let deliveries: Vec<(&String, InDoubtDelivery)> =
             view.agents.iter().filter_map(|(uid, agent)| Some((uid, InDoubtDelivery::of(agent)?))).collect();

@@ -16,7 +16,7 @@ use crate::admission::inject::{self, Admission};
 use crate::kubernetes::pods;
 
 /// Live pods that carry the engine label but have no sidecar.
-pub fn without_sidecar(all_pods: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
+pub(crate) fn without_sidecar(all_pods: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
     all_pods
         .iter()
         .map(AsRef::as_ref)
@@ -27,7 +27,7 @@ pub fn without_sidecar(all_pods: &[Arc<Pod>]) -> impl Iterator<Item = &Pod> {
 ///
 /// Each owner gets one eviction. It gets another only after a pod it has created since then is ready with a
 /// sidecar, so an owner whose pods are never injected is tried just once.
-pub fn replaceable<'a>(all_pods: &'a [Arc<Pod>], history: &EvictionHistory) -> Vec<&'a Pod> {
+pub(crate) fn replaceable<'a>(all_pods: &'a [Arc<Pod>], history: &EvictionHistory) -> Vec<&'a Pod> {
     let is_worth_evicting = |pod: &&Pod| {
         let Some(owner) = pods::owner(pod) else { return false };
         let Some(before) = history.pods_at_uninjected_eviction(&owner.uid) else { return true };
@@ -44,7 +44,11 @@ pub fn replaceable<'a>(all_pods: &'a [Arc<Pod>], history: &EvictionHistory) -> V
 ///
 /// # Errors
 /// Returns a user-facing reason if the replacement would be rejected or left uninjected.
-pub fn would_be_injected(pod: &Pod, engine: &DecisionEngine, defaults: &Sidecar) -> Result<(), String> {
+pub(crate) fn would_be_injected(
+    pod: &Pod,
+    engine: &DecisionEngine,
+    defaults: &Sidecar,
+) -> Result<(), String> {
     let namespace = pod.namespace().unwrap_or_default();
     match inject::admit(&as_submitted(pod), &namespace, &[engine], defaults) {
         Admission::Injected { .. }

@@ -9,7 +9,7 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 
 /// Returns a warning for each of the two states that a live agent reports.
 #[must_use]
-pub fn volume_warnings(view: &View) -> Vec<Alert> {
+pub(crate) fn volume_warnings(view: &View) -> Vec<Alert> {
     let nearly = agents_reporting(view, reason::VOLUME_NEARLY_FULL).map(|agents| Alert {
         reason: reason::VOLUME_NEARLY_FULL,
         message: format!("The log volume is nearly full: {agents}"),

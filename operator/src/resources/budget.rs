@@ -71,7 +71,7 @@ fn number(number: usize) -> IntOrString {
 
 /// A copy of `budget` that always allows evicting unready pods. Kubernetes reads the policy on each eviction.
 #[must_use]
-pub fn allowing_unready_evictions(budget: &PodDisruptionBudget) -> PodDisruptionBudget {
+pub(crate) fn allowing_unready_evictions(budget: &PodDisruptionBudget) -> PodDisruptionBudget {
     let mut relaxed = budget.clone();
     relaxed.spec.get_or_insert_default().unhealthy_pod_eviction_policy = Some(ALWAYS.to_owned());
     relaxed

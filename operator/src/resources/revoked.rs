@@ -27,7 +27,7 @@ const MAX_LIVE_PODS: usize = 3000;
 
 /// An engine's live and recently deleted pods, by UID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CertifiedPods {
+pub(crate) struct CertifiedPods {
     /// Live pods.
     #[serde(rename = "there")]
     live: BTreeSet<String>,
@@ -39,7 +39,7 @@ pub struct CertifiedPods {
 impl CertifiedPods {
     /// Reads the Secret's annotation. The result is empty if it is missing or invalid.
     #[must_use]
-    pub fn from_secret(secret: Option<&Secret>) -> Self {
+    pub(crate) fn from_secret(secret: Option<&Secret>) -> Self {
         let text = secret.and_then(|secret| secret.annotations().get(labels::CERTIFIED));
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
@@ -47,14 +47,14 @@ impl CertifiedPods {
     /// Whether a recorded live pod is absent from `all_pods`. Confirm that before recording it: the watch cache
     /// may be stale, and peers reject pods listed as deleted.
     #[must_use]
-    pub fn has_missing(&self, all_pods: &[Arc<Pod>]) -> bool {
+    pub(crate) fn has_missing(&self, all_pods: &[Arc<Pod>]) -> bool {
         let live: BTreeSet<String> = all_pods.iter().filter_map(|pod| pod.uid()).collect();
         !self.live.is_subset(&live)
     }
 
     /// The updated record, given that `all_pods` are the current pods.
     #[must_use]
-    pub fn updated(self, all_pods: &[Arc<Pod>], now: Timestamp) -> Self {
+    pub(crate) fn updated(self, all_pods: &[Arc<Pod>], now: Timestamp) -> Self {
         let now = now.as_second();
         let certified = all_pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod));
         let live: BTreeSet<String> = certified.filter_map(|pod| pod.uid()).collect();
@@ -75,13 +75,13 @@ impl CertifiedPods {
 
     /// The UIDs that peers must reject.
     #[must_use]
-    pub fn revoked(&self) -> Vec<String> {
+    pub(crate) fn revoked(&self) -> Vec<String> {
         self.deleted.keys().cloned().collect()
     }
 
     /// The annotation value, or `None` if the record is empty.
     #[must_use]
-    pub fn text(&self) -> Option<String> {
+    pub(crate) fn text(&self) -> Option<String> {
         let is_empty = self.live.is_empty() && self.deleted.is_empty();
         (!is_empty).then(|| serde_json::to_string(self).expect("the pod record always serializes to JSON"))
     }

@@ -9,7 +9,6 @@ use crate::error::{Error, Result};
 
 /// Settings shared by all clients of one Kafka cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Connection {
     /// At least one `host:port`.
     pub bootstrap_servers: Vec<String>,

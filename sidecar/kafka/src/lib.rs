@@ -87,4 +87,4 @@ pub use self::{
 };
 
 /// The only partition of an engine's topics.
-pub const PARTITION: i32 = 0;
+pub(crate) const PARTITION: i32 = 0;

@@ -36,10 +36,10 @@ pub const GRACE: Duration = Duration::from_secs(4);
 /// Time to wait for pending proposals during a drain.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time to wait for pending proposals after SIGTERM, when little of the grace period may remain.
-pub const SIGTERM_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const SIGTERM_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A member that is still a voter exits this long before the grace period ends, to avoid SIGKILL.
-pub const KILL_MARGIN: Duration = Duration::from_secs(3);
+pub(crate) const KILL_MARGIN: Duration = Duration::from_secs(3);
 
 /// Part of the grace period reserved for transferring leadership and closing the log.
 const CLOSE_RESERVE: Duration = Duration::from_secs(5);
@@ -107,7 +107,7 @@ impl Shutdown {
 
     /// The deadline until which a member may keep voting. `None` before shutdown begins.
     #[must_use]
-    pub fn votes_until(&self) -> Option<Instant> {
+    pub(crate) fn votes_until(&self) -> Option<Instant> {
         self.draining_since.map(|since| since + self.grace.saturating_sub(KILL_MARGIN))
     }
 
@@ -173,13 +173,13 @@ impl Shutdown {
 
     /// The maximum duration of a drain.
     #[must_use]
-    pub fn drain_limit(&self) -> Duration {
+    pub(crate) fn drain_limit(&self) -> Duration {
         (self.linger + DRAIN_TIMEOUT).min(self.grace.saturating_sub(CLOSE_RESERVE)).max(GRACE)
     }
 
     /// Whether the application is still in its `preStop` sleep.
     #[must_use]
-    pub fn lingers(&self, now: Instant) -> bool {
+    pub(crate) fn lingers(&self, now: Instant) -> bool {
         !self.has_elapsed(self.linger, now)
     }
 

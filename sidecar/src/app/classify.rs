@@ -13,7 +13,7 @@ const SLOW_REJECTION: Duration = Duration::from_secs(1);
 
 /// How commands reach the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DeliveryMode {
+pub(crate) enum DeliveryMode {
     /// Each command is POSTed to a dedicated endpoint. A 5xx response means "not applied".
     Apply,
     /// Requests are replayed verbatim. A 5xx response is an ordinary outcome.
@@ -44,7 +44,11 @@ pub enum Counted {
 
 /// Classifies `result`, a response status or a transport error, for a delivery that lasted `elapsed`.
 #[must_use]
-pub fn classify(mode: DeliveryMode, result: Result<u16, &DeliveryError>, elapsed: Duration) -> Disposition {
+pub(crate) fn classify(
+    mode: DeliveryMode,
+    result: Result<u16, &DeliveryError>,
+    elapsed: Duration,
+) -> Disposition {
     match (mode, result) {
         (_, Ok(408 | 503)) | (DeliveryMode::Apply, Ok(504)) if elapsed >= SLOW_REJECTION => {
             Disposition::InDoubt

@@ -45,13 +45,13 @@ pub struct InstanceId {
 impl InstanceId {
     /// Whether this is the placeholder for an instance that could not be identified.
     #[must_use]
-    pub fn is_unidentified(&self) -> bool {
+    pub(crate) fn is_unidentified(&self) -> bool {
         self.listeners.is_empty()
     }
 
     /// The placeholder for an unidentifiable instance. It matches no observed instance.
     #[must_use]
-    pub fn unidentified() -> Self {
+    pub(crate) fn unidentified() -> Self {
         Self { boot: String::new(), listeners: BTreeSet::new() }
     }
 

@@ -23,7 +23,7 @@ use crate::util::task;
 
 mod heartbeat;
 
-pub use heartbeat::HeartbeatPublisher;
+pub(crate) use heartbeat::HeartbeatPublisher;
 
 /// Timeout for finding the log and reading its index.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);

@@ -374,7 +374,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// See [`leadership_transfer::to`].
-    pub async fn transfer_leadership_to(&self, to: MemberId) -> Result<(), membership::Error> {
+    pub(crate) async fn transfer_leadership_to(&self, to: MemberId) -> Result<(), membership::Error> {
         leadership_transfer::to(&self.node, to).await
     }
 
@@ -386,14 +386,14 @@ impl RaftLog {
 
     /// Whether this member is a voter in the latest configuration that it knows.
     #[must_use]
-    pub fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         let metrics = self.node.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.voter_ids().any(|voter| voter == self.id())
     }
 
     /// Waits until this member has been removed from the voters. Cancel safe.
-    pub async fn wait_until_removed(&self) {
+    pub(crate) async fn wait_until_removed(&self) {
         leave::wait_until_removed(&self.node).await;
     }
 
@@ -409,7 +409,7 @@ impl RaftLog {
     /// Whether `pod` may send RPCs as `member`. Returns `false` if the member is known to belong to another
     /// pod.
     #[must_use]
-    pub fn may_act_as(&self, pod: &str, member: MemberId) -> bool {
+    pub(crate) fn may_act_as(&self, pod: &str, member: MemberId) -> bool {
         let metrics = self.node.raft.metrics();
         let metrics = metrics.borrow_watched();
         let configured = metrics.membership_config.get_node(&member);

@@ -7,7 +7,6 @@ use crate::{log, snapshot};
 
 /// A failed export or import. Each message is a clause that says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The file is not an intact export that this version can read.
     #[error("{0}")]

@@ -22,7 +22,6 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The events of a subscription that have not been delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct EventList {
     pub subscription: String,
     /// The endpoint is not called until somebody resumes the subscription.
@@ -44,7 +43,6 @@ pub struct EventList {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct ListedEvent {
     /// Counted from 1 in its subscription.
     pub number: u64,

@@ -13,18 +13,18 @@ use super::{Batch, Error, Log, NewEntry, Reader};
 
 /// Delegates every call to the current connection.
 #[derive(Debug)]
-pub struct SwitchableLog(watch::Sender<Arc<dyn Log>>);
+pub(crate) struct SwitchableLog(watch::Sender<Arc<dyn Log>>);
 
 impl SwitchableLog {
     /// Wraps the initial connection.
     #[must_use]
-    pub fn new(log: Arc<dyn Log>) -> Self {
+    pub(crate) fn new(log: Arc<dyn Log>) -> Self {
         Self(watch::Sender::new(log))
     }
 
     /// Replaces the connection. The caller must verify that it leads to the same log, or positions from
     /// different logs would be mixed up.
-    pub fn switch_to(&self, log: Arc<dyn Log>) {
+    pub(crate) fn switch_to(&self, log: Arc<dyn Log>) {
         self.0.send_replace(log);
     }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// Timeout for a proposal if the client specifies none.
 pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// The longest timeout that a client may request.
-pub const MAX_WAIT: Duration = Duration::from_secs(300);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// How long an ordered command keeps its client after the last delivery. That covers the gap before the next one.
 const DELIVERY_GAP: Duration = Duration::from_secs(3);

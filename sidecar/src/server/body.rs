@@ -29,7 +29,7 @@ mod source;
 mod upload_tests;
 
 use large::{LargeBodies, SPACE_TIMEOUT};
-pub use source::body_timeout;
+pub(crate) use source::body_timeout;
 pub(crate) use source::{BODY_TIMEOUT, BodyLimit};
 use source::{Sender, Source, request_budget_exceeded};
 
@@ -220,7 +220,7 @@ impl BodyBudget {
     /// # Errors
     /// Returns 429 if the budget is exhausted. For the response to a command, returns 504 with the command's
     /// id and position instead.
-    pub async fn reserve_response(&self, response: Response) -> Result<Response, Problem> {
+    pub(crate) async fn reserve_response(&self, response: Response) -> Result<Response, Problem> {
         let Some(bytes) = response.body().size_hint().exact().filter(|bytes| *bytes > SMALL_RESPONSE_BYTES)
         else {
             return Ok(response);

@@ -75,31 +75,31 @@ impl Problem {
 
     /// 503 with the reason and message of a problem that the agent reports.
     #[must_use]
-    pub fn from_trouble(trouble: &Trouble) -> Self {
+    pub(crate) fn from_trouble(trouble: &Trouble) -> Self {
         Self::unavailable(trouble.message.clone()).with_reason(&trouble.reason).retry_after(5)
     }
 
     /// 429: a quota or a concurrency or memory limit was reached.
     #[must_use]
-    pub fn over_quota(detail: impl Into<String>) -> Self {
+    pub(crate) fn over_quota(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "over-quota", "too many requests", detail).retry_after(1)
     }
 
     /// 413: the body exceeds the size limit.
     #[must_use]
-    pub fn too_large(detail: impl Into<String>) -> Self {
+    pub(crate) fn too_large(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "the command is too large", detail)
     }
 
     /// 404: no such endpoint.
     #[must_use]
-    pub fn not_found(detail: impl Into<String>) -> Self {
+    pub(crate) fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not-found", "not found", detail)
     }
 
     /// 400: the request is malformed.
     #[must_use]
-    pub fn bad_request(detail: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad-request", "invalid request", detail)
     }
 
@@ -115,7 +115,7 @@ impl Problem {
 
     /// Attaches the id and position of the affected command.
     #[must_use]
-    pub fn with_command(mut self, id: Option<String>, position: Option<Position>) -> Self {
+    pub(crate) fn with_command(mut self, id: Option<String>, position: Option<Position>) -> Self {
         self.0.id = id;
         self.0.position = position;
         self
@@ -265,7 +265,7 @@ impl Agent {
     ///
     /// # Errors
     /// Returns a 503 problem that says what the agent is waiting for.
-    pub fn require_engine(&self) -> Result<Arc<Engine>, Problem> {
+    pub(crate) fn require_engine(&self) -> Result<Arc<Engine>, Problem> {
         self.engine().ok_or_else(|| match self.troubles().into_iter().next() {
             Some(trouble) => Problem::from_trouble(&trouble),
             None => Problem::unavailable("the replica is starting; try again"),

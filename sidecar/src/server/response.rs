@@ -60,7 +60,7 @@ pub fn respond(result: ProposalResponse) -> Response {
 
 /// Encodes a command id as a header value.
 #[must_use]
-pub fn encode_id(id: &str) -> Option<HeaderValue> {
+pub(crate) fn encode_id(id: &str) -> Option<HeaderValue> {
     // `Cow` avoids an allocation in the common case where nothing needs encoding.
     HeaderValue::from_str(&Cow::from(utf8_percent_encode(id, ID_ENCODE_SET))).ok()
 }

@@ -32,7 +32,7 @@ const LATENCY_BUCKETS: [f64; 16] = [
 
 /// The result of a proposal, used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProposalResult {
+pub(crate) enum ProposalResult {
     /// Returned the application's response.
     Applied,
     /// Returned the position without waiting for the outcome.
@@ -101,14 +101,14 @@ impl Refusals {
 
 impl Metrics {
     /// Records a finished proposal.
-    pub fn record_proposal(&self, result: ProposalResult, elapsed: Duration) {
+    pub(crate) fn record_proposal(&self, result: ProposalResult, elapsed: Duration) {
         self.proposals.get_or_create(&[("result", result.label())]).inc();
         self.propose.observe(elapsed.as_secs_f64());
     }
 
     /// Records a completed delivery. `since_ordered` compares the backend's clock with the local one, so it
     /// includes clock skew.
-    pub fn record_delivery(&self, elapsed: Duration, since_ordered: Duration) {
+    pub(crate) fn record_delivery(&self, elapsed: Duration, since_ordered: Duration) {
         self.apply.observe(elapsed.as_secs_f64());
         self.ordered_to_applied.observe(since_ordered.as_secs_f64());
     }
@@ -118,7 +118,7 @@ impl Metrics {
     }
 
     /// Records a peer that was rejected, on an inbound or an outbound connection.
-    pub fn peer_refused(&self, reason: &'static str) {
+    pub(crate) fn peer_refused(&self, reason: &'static str) {
         self.peer_refusals.get_or_create(&[("reason", reason)]).inc();
     }
 

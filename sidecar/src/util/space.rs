@@ -55,7 +55,7 @@ pub struct VolumeLimit {
 
 /// Free and total disk space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub(crate) struct Space {
     /// The space available to this process.
     pub free: u64,
     /// The total capacity.
@@ -67,7 +67,7 @@ impl Space {
     ///
     /// # Errors
     /// Fails if the file system cannot be queried.
-    pub fn of(folder: &Path) -> io::Result<Self> {
+    pub(crate) fn of(folder: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(folder)?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok(Self { free: bytes(found.f_bavail), size: bytes(found.f_blocks) })
@@ -77,7 +77,7 @@ impl Space {
     ///
     /// # Errors
     /// Fails if the volume's usage cannot be measured.
-    pub fn within(self, limit: &VolumeLimit) -> io::Result<Self> {
+    pub(crate) fn within(self, limit: &VolumeLimit) -> io::Result<Self> {
         let remaining = limit.bytes.saturating_sub(used(&limit.folder)?);
         Ok(Self { free: self.free.min(remaining), size: self.size.min(limit.bytes) })
     }
@@ -89,7 +89,7 @@ impl Space {
 
     /// Whether the free space exceeds the smaller of `reserve` and `size / part`.
     #[must_use]
-    pub fn exceeds(self, reserve: u64, part: u64) -> bool {
+    pub(crate) fn exceeds(self, reserve: u64, part: u64) -> bool {
         self.free > reserve.min(self.size / part)
     }
 }

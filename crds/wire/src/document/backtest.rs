@@ -24,7 +24,6 @@ pub struct Backtest {
 
 /// Lets a backtest make the calls that have no record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LiveCalls {
     /// The names of the upstreams that may be called.
     pub upstreams: Vec<String>,
@@ -36,7 +35,6 @@ pub struct LiveCalls {
 
 /// A response including the parts that are not compared. Its file holds `null` if the command was not delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WholeOutcome {
     /// The HTTP status.
     pub status: u16,

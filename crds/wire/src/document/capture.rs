@@ -30,7 +30,6 @@ const NOT_DELIVERED: [&str; 13] = [
 /// The settings of one class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct CaptureSettings {
     /// Request headers that are stored with a command, although they carry credentials.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -52,7 +51,6 @@ pub struct CaptureSettings {
 
 /// A rule, the requests that it exempts, and the values that it adds to the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RuleExceptions {
     /// The rule, as in the class.
     #[serde(flatten)]
@@ -68,7 +66,6 @@ pub struct RuleExceptions {
 /// Selects requests that only read. Exactly one of `header` and `json` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Exception {
     /// The name of a request header.
     #[serde(skip_serializing_if = "Option::is_none")]

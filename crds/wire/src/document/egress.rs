@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// The settings of one upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Egress {
     /// Whether connections follow `HTTPS_PROXY` and `NO_PROXY`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -18,7 +17,6 @@ pub struct Egress {
 /// The scope and the key of an AWS Signature Version 4.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SigV4 {
     /// The service's signing name.
     pub service: String,

@@ -16,7 +16,6 @@ const MAX_POINTER_SEGMENTS: usize = 32;
 /// One value. Exactly one of `generate` and `upstream` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Enrichment {
     /// A JSON pointer to the member that receives the value.
     pub into: String,

@@ -9,7 +9,6 @@ use super::tls::Tls;
 /// The settings of one class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Jwt {
     /// The `aud` claim must have one of these.
     pub audiences: Vec<String>,

@@ -10,7 +10,6 @@ const MIN_TOKEN_LENGTH: usize = 32;
 /// Who may use a restricted local API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LocalApi {
     /// Name of the file with the bearer token for all routes. If it is missing or invalid, no token is accepted.
     pub token: Option<String>,

@@ -97,7 +97,6 @@ impl S3 {
 
 /// A provider of buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Provider {
     /// Amazon S3, or a compatible server.
     #[default]

@@ -4,7 +4,6 @@ use std::fmt;
 
 /// Why a command runs alone in a class with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct NoKey {
     /// The cause.
     pub reason: Reason,
@@ -14,7 +13,6 @@ pub struct NoKey {
 
 /// The causes of [`NoKey`]. `Display` explains one in a clause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Reason {
     /// No rule matches, or the matching rule declares no key.
     Rule,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// Events are named by their number in the subscription, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Action {
     /// Passes over this event, which must be the next to be sent.
     Skip(u64),
@@ -17,7 +16,6 @@ pub enum Action {
 
 /// An action in the configuration, where it stays after it was taken.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Request {
     /// A request counts only if this is higher than that of the subscription's last one, so it acts once.
     pub number: u64,
@@ -27,7 +25,6 @@ pub struct Request {
 
 /// A request that is in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HandledRequest {
     /// The request.
     pub request: Request,

@@ -156,7 +156,7 @@ impl<'a> Agents<'a> {
     }
 
     /// Kills agent `n`'s application with SIGKILL, and starts an empty one.
-    pub fn restart_application(&mut self, n: usize) -> Result<()> {
+    pub(crate) fn restart_application(&mut self, n: usize) -> Result<()> {
         let agent = &mut self.all[n];
         agent.processes.truncate(1);
         agent.processes.push(Process(opa_command(&self.programs.opa, agent.ports[4]).spawn()?));

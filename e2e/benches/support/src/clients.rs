@@ -92,7 +92,7 @@ impl Sample {
     }
 
     /// The seconds of CPU that one request took in a process.
-    pub fn cpu_per_request(&self, process: usize) -> f64 {
+    pub(crate) fn cpu_per_request(&self, process: usize) -> f64 {
         self.cpu[process].as_secs_f64() / self.requests as f64
     }
 

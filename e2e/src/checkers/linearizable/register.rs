@@ -55,7 +55,7 @@ pub fn ensure<K: Debug + Ord>(calls: impl IntoIterator<Item = (K, Call<Register>
 }
 
 /// Explains why the calls to one register are not linearizable. Returns `None` if they are.
-pub fn contradiction(calls: &[Call<Register>]) -> Option<String> {
+pub(crate) fn contradiction(calls: &[Call<Register>]) -> Option<String> {
     let values = match values(calls) {
         Ok(values) => values,
         Err(reason) => return Some(reason),

@@ -12,7 +12,12 @@ use crate::util::command::finish;
 impl TestCluster {
     /// Runs a Python program to completion and returns its output. The program can `import kafka`, and its
     /// first argument is the list of bootstrap servers.
-    pub fn kafka_python(&self, program: &str, arguments: &[&str], timeout: Duration) -> Result<String> {
+    pub(crate) fn kafka_python(
+        &self,
+        program: &str,
+        arguments: &[&str],
+        timeout: Duration,
+    ) -> Result<String> {
         let parts = Parts::locate()?;
         parts.ensure_kafka_python(&Progress::new())?;
         let mut command = self.command_inside("python3");

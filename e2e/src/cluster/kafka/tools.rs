@@ -51,7 +51,7 @@ impl TestCluster {
     }
 
     /// Builds the command for a Kafka tool, for running it in the background.
-    pub fn kafka_command(&self, tool: &str, arguments: &[&str]) -> Result<Command> {
+    pub(crate) fn kafka_command(&self, tool: &str, arguments: &[&str]) -> Result<Command> {
         let (_, class, connects) = TOOLS
             .iter()
             .find(|(name, ..)| *name == tool)

@@ -19,14 +19,14 @@ use super::volumes;
 use crate::model::mesh;
 
 /// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
-pub const MESH: [&str; 2] = mesh::PROXIES;
+pub(crate) const MESH: [&str; 2] = mesh::PROXIES;
 
 /// OpenShift sets this before it calls the webhook, to the SecurityContextConstraints that admit the pod.
 const OPENSHIFT_CONSTRAINTS: &str = "openshift.io/scc";
 
 /// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
 #[must_use]
-pub fn sidecar_index(pod: &Pod) -> usize {
+pub(crate) fn sidecar_index(pod: &Pod) -> usize {
     let init = pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
     init.iter().rposition(|container| MESH.contains(&container.name.as_str())).map_or(0, |mesh| mesh + 1)
 }

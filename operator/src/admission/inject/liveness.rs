@@ -44,7 +44,11 @@ impl LivenessMode {
 
 /// Chooses how to probe `application`. `surviving` lists its writable volumes that survive a restart.
 #[must_use]
-pub fn liveness_mode(spec: &PodSpec, application: &Container, surviving: &SurvivingVolumes) -> LivenessMode {
+pub(crate) fn liveness_mode(
+    spec: &PodSpec,
+    application: &Container,
+    surviving: &SurvivingVolumes,
+) -> LivenessMode {
     if let Some(reason) = pod_restart_reason(spec, application, surviving) {
         return LivenessMode::User { because: reason };
     }

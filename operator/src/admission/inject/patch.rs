@@ -133,7 +133,7 @@ pub(super) fn await_drain(pod: &Pod, injection: &Injection) -> Patch {
 /// The patch that updates an injected pod's status annotation and the sidecar's restart mode to match
 /// `status`.
 #[must_use]
-pub fn amend(pod: &Pod, status: &Status) -> Patch {
+pub(crate) fn amend(pod: &Pod, status: &Status) -> Patch {
     let mut edit = Edit::default();
     edit.add(&["metadata", "annotations", labels::STATUS], status.text());
     let init = pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();

@@ -9,7 +9,7 @@ use super::volumes::NAMES;
 
 /// The application's writable volumes, excluding scratch volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SurvivingVolumes {
+pub(crate) struct SurvivingVolumes {
     /// Volumes that are deleted with the pod. Maps name to kind, such as `cache` to `emptyDir`.
     pub container: BTreeMap<String, &'static str>,
     /// Volumes that outlive the pod. Maps name to kind, such as `data` to `persistentVolumeClaim`.
@@ -29,7 +29,11 @@ enum VolumeLifetime {
 
 /// Classifies the volumes that `application` can write to, except those in `scratch` and the injected ones.
 #[must_use]
-pub fn surviving_volumes(spec: &PodSpec, application: &Container, scratch: &[String]) -> SurvivingVolumes {
+pub(crate) fn surviving_volumes(
+    spec: &PodSpec,
+    application: &Container,
+    scratch: &[String],
+) -> SurvivingVolumes {
     let mut found = SurvivingVolumes::default();
     for name in writable(application) {
         if scratch.iter().any(|scratch| scratch == name) || NAMES.contains(&name) {

@@ -66,7 +66,7 @@ impl Pinned {
 
     /// The spec field names whose values differ between `self` and `other`.
     #[must_use]
-    pub fn differing_fields(&self, other: &Self) -> Vec<&'static str> {
+    pub(crate) fn differing_fields(&self, other: &Self) -> Vec<&'static str> {
         let fields = [
             ("app.port", self.port != other.port),
             ("app.container", self.container != other.container),

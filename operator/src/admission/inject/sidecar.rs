@@ -62,7 +62,7 @@ impl Sidecar {
 
     /// Applies an engine's overrides to these settings.
     #[must_use]
-    pub fn with_overrides(&self, spec: &Spec) -> Self {
+    pub(crate) fn with_overrides(&self, spec: &Spec) -> Self {
         let Spec { image, resources, volume, env } = spec;
         Self {
             image: image.clone().filter(|image| !image.is_empty()).unwrap_or_else(|| self.image.clone()),
@@ -93,7 +93,7 @@ fn memory_for_concurrency(spec: &DecisionEngineSpec) -> u64 {
 ///
 /// The kubelet limits a pod to the sum of its containers' limits. If another container has one and the
 /// sidecar does not, the growing log would get the pod evicted.
-pub fn reserve_disk(resources: &mut ResourceRequirements, state: u64) {
+pub(crate) fn reserve_disk(resources: &mut ResourceRequirements, state: u64) {
     let configured = |all: &Option<BTreeMap<String, Quantity>>| bytes(all.as_ref()?.get(DISK)?);
     let limit = configured(&resources.limits);
     let request = configured(&resources.requests);
@@ -111,13 +111,13 @@ pub fn reserve_disk(resources: &mut ResourceRequirements, state: u64) {
 
 /// The bytes that the sidecar's ephemeral storage limit leaves for its state, or `None` if it has no limit.
 #[must_use]
-pub fn disk_for_state(resources: &ResourceRequirements) -> Option<u64> {
+pub(crate) fn disk_for_state(resources: &ResourceRequirements) -> Option<u64> {
     bytes(resources.limits.as_ref()?.get(DISK)?).map(state_share)
 }
 
 /// Whether `container` has an ephemeral storage limit.
 #[must_use]
-pub fn limits_disk(container: &Container) -> bool {
+pub(crate) fn limits_disk(container: &Container) -> bool {
     let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
     limits.is_some_and(|limits| limits.contains_key(DISK))
 }

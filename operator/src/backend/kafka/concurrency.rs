@@ -20,11 +20,11 @@ const MAX_PROBING: usize = 16;
 const MAX_PROBING_PER_CLUSTER: usize = 4;
 
 /// Permission to query Kafka, released on drop.
-pub type Permits = Vec<OwnedSemaphorePermit>;
+pub(crate) type Permits = Vec<OwnedSemaphorePermit>;
 
 /// The concurrency limiter for all engines.
 #[derive(Debug)]
-pub struct QueryLimiter {
+pub(crate) struct QueryLimiter {
     retrying: Arc<Semaphore>,
     probing: Arc<Semaphore>,
     /// Keyed by bootstrap servers. An entry lives as long as an engine references it.
@@ -33,7 +33,7 @@ pub struct QueryLimiter {
 
 /// The reachability of one Kafka cluster, shared by all engines regardless of their credentials.
 #[derive(Debug)]
-pub struct Brokers {
+pub(crate) struct Brokers {
     probes: Arc<Semaphore>,
     reachability: Mutex<Reachability>,
 }
@@ -58,7 +58,7 @@ impl Default for QueryLimiter {
 
 impl QueryLimiter {
     /// The shared state for the connection's bootstrap servers.
-    pub fn brokers(&self, connection: &Connection) -> Arc<Brokers> {
+    pub(crate) fn brokers(&self, connection: &Connection) -> Arc<Brokers> {
         self.brokers_at(connection.bootstrap_servers.clone())
     }
 
@@ -77,7 +77,7 @@ impl QueryLimiter {
     }
 
     /// Tries to acquire permits to query these brokers. Set `failed` if the engine's last query failed.
-    pub fn try_acquire(&self, brokers: &Brokers, failed: bool) -> Option<Permits> {
+    pub(crate) fn try_acquire(&self, brokers: &Brokers, failed: bool) -> Option<Permits> {
         let permits = |semaphores: &[&Arc<Semaphore>]| {
             semaphores
                 .iter()
@@ -96,14 +96,14 @@ impl QueryLimiter {
 
 impl Brokers {
     /// Records a query's result: the error if the brokers were unreachable, or `None` if they responded.
-    pub fn record_reachability(&self, error: Option<&topics::Error>) {
+    pub(crate) fn record_reachability(&self, error: Option<&topics::Error>) {
         *self.reachability.lock() =
             error.map_or(Reachability::Responded, |error| Reachability::Unreachable(error.clone()));
     }
 
     /// The error from the last query, if the brokers were unreachable.
     #[must_use]
-    pub fn unreachable_error(&self) -> Option<topics::Error> {
+    pub(crate) fn unreachable_error(&self) -> Option<topics::Error> {
         match &*self.reachability.lock() {
             Reachability::Unreachable(error) => Some(error.clone()),
             Reachability::Untested | Reachability::Responded => None,

@@ -6,7 +6,7 @@ use crate::model::spec::Kafka;
 
 /// Reports a problem if there are fewer brokers than the replication factor.
 #[must_use]
-pub fn insufficient_brokers(kafka: &Kafka, brokers: usize) -> Option<Problem> {
+pub(crate) fn insufficient_brokers(kafka: &Kafka, brokers: usize) -> Option<Problem> {
     let replication = usize::try_from(kafka.replication).unwrap_or(usize::MAX);
     (brokers < replication).then(|| {
         Problem::transient(

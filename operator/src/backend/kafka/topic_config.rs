@@ -61,7 +61,7 @@ pub fn proposals(kafka: &Kafka) -> NewTopic {
 /// The enforced settings of the proposals topic. An acknowledged proposal must survive until it is ingested,
 /// and must fit into a decision.
 #[must_use]
-pub fn enforced_proposals(kafka: &Kafka) -> NewTopic {
+pub(crate) fn enforced_proposals(kafka: &Kafka) -> NewTopic {
     let config = entries([
         (IN_SYNC, in_sync(kafka.replication)),
         ("unclean.leader.election.enable", "false"),
@@ -105,7 +105,7 @@ fn in_sync(replication: i32) -> &'static str {
 /// The settings of `topic` that must be corrected. The default `min.insync.replicas` follows the topic's
 /// actual replication factor, which may differ from the spec because the operator does not reassign replicas.
 #[must_use]
-pub fn config_drift(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<String, String> {
+pub(crate) fn config_drift(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<String, String> {
     let mut config = wanted.config.clone();
     if let Some(value) = config.get_mut(IN_SYNC)
         && !kafka.config.contains_key(IN_SYNC)

@@ -112,13 +112,13 @@ impl Error {
 
     /// Whether the request was never sent and so had no effect.
     #[must_use]
-    pub fn is_unsent(&self) -> bool {
+    pub(crate) fn is_unsent(&self) -> bool {
         matches!(self, Self::NotSent { .. })
     }
 
     /// Whether a retry may succeed.
     #[must_use]
-    pub fn retryable(&self) -> bool {
+    pub(crate) fn retryable(&self) -> bool {
         match self {
             Self::NotSent { .. } | Self::NoAnswer { .. } => true,
             Self::Refused { status, .. } => *status >= 500 || matches!(status, 408 | 409 | 421 | 429),

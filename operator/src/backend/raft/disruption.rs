@@ -54,7 +54,11 @@ fn allowance_for(voters: usize, members: usize, outlives: bool) -> DisruptionAll
 /// Warns that the budget blocks node drains permanently, because the workload wants only one or two pods. A
 /// group that is still growing blocks drains only briefly and gets no warning.
 #[must_use]
-pub fn drains_blocked(allowance: DisruptionAllowance, wanted: Option<i32>, budget: &str) -> Option<Alert> {
+pub(crate) fn drains_blocked(
+    allowance: DisruptionAllowance,
+    wanted: Option<i32>,
+    budget: &str,
+) -> Option<Alert> {
     let wanted = wanted.filter(|wanted| allowance.agents == 0 && matches!(wanted, 1 | 2))?;
     let pods = if wanted == 1 { "pod" } else { "pods" };
     Some(Alert {

@@ -41,14 +41,18 @@ pub fn resolve(spec: &ConsensusGroupSpec, kafka: bool, pods: &[QueriedPod]) -> R
 
 /// Whether entries are published exactly once, so that the log can be restored from the decisions topic.
 #[must_use]
-pub fn is_exactly_once(spec: &ConsensusGroupSpec, kafka: bool) -> bool {
+pub(crate) fn is_exactly_once(spec: &ConsensusGroupSpec, kafka: bool) -> bool {
     kafka && spec.publish.as_ref().is_none_or(|publish| publish.guarantee == Guarantee::ExactlyOnce)
 }
 
 /// Whether the log outlives the group's pods. It does if every member has a persistent volume, or if every
 /// acknowledged entry is published exactly once, which allows automatic recovery.
 #[must_use]
-pub fn log_outlives_pods(spec: &ConsensusGroupSpec, status: &ConsensusGroupStatus, kafka: bool) -> bool {
+pub(crate) fn log_outlives_pods(
+    spec: &ConsensusGroupSpec,
+    status: &ConsensusGroupStatus,
+    kafka: bool,
+) -> bool {
     let on_volumes = !status.members.is_empty() && status.members.iter().all(|member| member.claim.is_some());
     let genesis = status.genesis.as_ref();
     let published = genesis.is_some_and(|genesis| genesis.durability == DurabilityStatus::Published);

@@ -19,7 +19,7 @@ use super::view::{MAX_CAUGHT_UP_LAG, quorum};
 ///
 /// # Errors
 /// Returns a user-facing reason if the member cannot be spared.
-pub fn can_spare(
+pub(crate) fn can_spare(
     leader: &Member,
     without: MemberId,
     election_timeout: Duration,

@@ -70,21 +70,21 @@ pub struct Facts {
 impl Facts {
     /// The last known members, or none if they belong to another epoch.
     #[must_use]
-    pub fn members_of(&self, genesis: &Genesis) -> &[RecordedMember] {
+    pub(crate) fn members_of(&self, genesis: &Genesis) -> &[RecordedMember] {
         let same_epoch =
             self.remembered_of.as_ref().is_none_or(|incarnation| *incarnation == genesis.incarnation);
         if same_epoch { &self.remembered } else { &[] }
     }
 
     /// The genesis that each responding pod reports.
-    pub fn reported_geneses(&self) -> impl Iterator<Item = &Genesis> {
+    pub(crate) fn reported_geneses(&self) -> impl Iterator<Item = &Genesis> {
         self.pods.iter().filter_map(|pod| pod.answer.as_ref()?.genesis.as_ref())
     }
 
     /// The durability of the next epoch, which is normally inherited. The spec decides again if this epoch is
     /// known only from its topic and is not `Published`, because nothing else of it remains.
     #[must_use]
-    pub fn durability_after(&self, genesis: &Genesis) -> Durability {
+    pub(crate) fn durability_after(&self, genesis: &Genesis) -> Durability {
         match genesis.durability {
             Durability::Quorum if genesis.first == MemberId::UNKNOWN => self.durability,
             inherited => inherited,
@@ -93,7 +93,7 @@ impl Facts {
 
     /// The highest position known to have been assigned.
     #[must_use]
-    pub fn last_known_position(&self) -> Position {
+    pub(crate) fn last_known_position(&self) -> Position {
         self.committed.max(self.heard).unwrap_or_default()
     }
 }

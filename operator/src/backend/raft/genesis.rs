@@ -10,7 +10,7 @@ use super::facts::Lost;
 
 /// The status form of a genesis that no member has been asked to start yet.
 #[must_use]
-pub fn to_status(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {
+pub(crate) fn to_status(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {
     let Genesis { incarnation, base, first, durability, ancestors } = genesis;
     let parent = genesis.parent().map(|parent| &parent.incarnation.0);
     GenesisStatus {
@@ -44,7 +44,7 @@ fn number(position: Position) -> i64 {
 ///
 /// # Errors
 /// Returns a description of the invalid field.
-pub fn from_status(status: &GenesisStatus) -> Result<Genesis, String> {
+pub(crate) fn from_status(status: &GenesisStatus) -> Result<Genesis, String> {
     let GenesisStatus { incarnation, base, first, durability, asked: _, ending: _, ancestors, lost: _ } =
         status;
     let parse_ancestor = |status: &AncestorStatus| {

@@ -10,7 +10,7 @@ use super::facts::{Facts, Pod};
 
 /// A member at most this many entries behind the commit index counts as caught up, because replication
 /// outpaces new entries.
-pub const MAX_CAUGHT_UP_LAG: u64 = 1000;
+pub(crate) const MAX_CAUGHT_UP_LAG: u64 = 1000;
 /// A leader that has not heard from a quorum for this many election timeouts may have been deposed.
 const DEPOSED_AFTER_TIMEOUTS: u32 = 2;
 /// A member that has not responded to the leader for this many election timeouts counts as unreachable.
@@ -71,7 +71,7 @@ impl Facts {
     /// Whether a member whose pod is gone or terminating will return with its disk, and so keeps its vote.
     /// This also holds if the workload is scaled to zero, since no members continue without it.
     #[must_use]
-    pub fn will_return(&self, id: MemberId, pod: &str) -> bool {
+    pub(crate) fn will_return(&self, id: MemberId, pod: &str) -> bool {
         let claim_exists = |claim: &String| self.claims.contains(claim);
         let member = self.remembered.iter().find(|member| member.id == id);
         let has_volume = member.is_some_and(|member| member.claim.as_ref().is_some_and(claim_exists));
@@ -144,7 +144,7 @@ impl<'a> View<'a> {
 
     /// Whether the member has nearly all committed entries.
     #[must_use]
-    pub fn is_caught_up(&self, id: MemberId) -> bool {
+    pub(crate) fn is_caught_up(&self, id: MemberId) -> bool {
         let committed = self.leader.committed.unwrap_or(0);
         let matched = || self.progress.others.get(&id).and_then(|other| other.matched);
         id == self.leader.id || matched().is_some_and(|matched| matched + MAX_CAUGHT_UP_LAG >= committed)
@@ -158,21 +158,21 @@ impl<'a> View<'a> {
 
     /// Milliseconds since the leader last heard from the member.
     #[must_use]
-    pub fn seen_ms(&self, id: MemberId) -> Option<u64> {
+    pub(crate) fn seen_ms(&self, id: MemberId) -> Option<u64> {
         if id == self.leader.id { Some(0) } else { self.progress.others.get(&id)?.seen_ms }
     }
 
     /// Whether the member can be promoted now: it is not terminating, responds to the operator and the
     /// leader, and has caught up.
     #[must_use]
-    pub fn is_promotable(&self, id: MemberId) -> bool {
+    pub(crate) fn is_promotable(&self, id: MemberId) -> bool {
         self.health(id) == Health::Well && self.is_reachable(id) && self.is_caught_up(id)
     }
 
     /// Whether a voter contributes to the quorum: it is not terminating, responds to the leader and has
     /// caught up. It need not respond to the operator, since it may just be busy.
     #[must_use]
-    pub fn counts_toward_quorum(&self, id: MemberId) -> bool {
+    pub(crate) fn counts_toward_quorum(&self, id: MemberId) -> bool {
         let is_staying = matches!(self.health(id), Health::Well | Health::Silent);
         is_staying && self.is_reachable(id) && self.is_caught_up(id)
     }
@@ -180,7 +180,7 @@ impl<'a> View<'a> {
     /// Whether the voters can change to `after` without interrupting ordering. A quorum of the old set must
     /// be reachable, and a quorum of the new set must be reachable and caught up.
     #[must_use]
-    pub fn can_change_to(&self, after: &BTreeSet<MemberId>) -> bool {
+    pub(crate) fn can_change_to(&self, after: &BTreeSet<MemberId>) -> bool {
         // A released voter still looks reachable for a while after it exits.
         let is_staying = |id: MemberId| {
             let mut responses = self.facts.pods.iter().filter_map(|pod| pod.answer.as_ref());

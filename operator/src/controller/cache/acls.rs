@@ -107,7 +107,7 @@ impl AclChecker {
 
     /// The error from the engine's latest check, if it failed.
     #[must_use]
-    pub fn last_error(&self, name: &EngineName) -> Option<topics::Error> {
+    pub(crate) fn last_error(&self, name: &EngineName) -> Option<topics::Error> {
         self.engines.lock().get(name)?.result.clone().err()
     }
 
@@ -200,7 +200,7 @@ fn fingerprint(check: &AclCheck) -> u64 {
 
 /// Whether any agent is not live or reports a persistent problem.
 #[must_use]
-pub fn has_unhealthy_agents(view: &View) -> bool {
+pub(crate) fn has_unhealthy_agents(view: &View) -> bool {
     view.agents.values().any(|agent| agent.liveness != Liveness::Live || !agent.lasting.is_empty())
 }
 

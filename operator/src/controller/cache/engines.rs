@@ -56,7 +56,7 @@ impl ObservedTopics {
     /// Drops topic configuration that is not `wanted`. Brokers report about forty entries per topic, and this
     /// value is cached for every engine.
     #[must_use]
-    pub fn retain_config(mut self, wanted: impl Fn(&str) -> bool) -> Self {
+    pub(crate) fn retain_config(mut self, wanted: impl Fn(&str) -> bool) -> Self {
         for topic in self.topics() {
             Arc::make_mut(&mut topic.config).retain(|key, _| wanted(key));
         }
@@ -116,7 +116,7 @@ pub struct TrimAttempts {
 
 /// A request to create the log topic. The brokers may have created it even if no response arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CreateRequest {
+pub(crate) struct CreateRequest {
     servers: Vec<String>,
     /// The topic ID in the status at the time. The request is obsolete once the status records another.
     recorded_id: Option<String>,
@@ -125,7 +125,7 @@ pub struct CreateRequest {
 impl CreateRequest {
     /// A request to these brokers by an engine whose status records `recorded`.
     #[must_use]
-    pub fn new(connection: &Connection, recorded: Option<&TopicStatus>) -> Self {
+    pub(crate) fn new(connection: &Connection, recorded: Option<&TopicStatus>) -> Self {
         let servers = connection.bootstrap_servers.clone();
         Self { servers, recorded_id: recorded.map(|topic| topic.id.clone()) }
     }
@@ -139,7 +139,7 @@ const PERMIT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Whether an engine may query Kafka now.
 #[derive(Debug)]
-pub enum QueryPermit {
+pub(crate) enum QueryPermit {
     /// It may, for as long as it holds these permits.
     Ask(Permits),
     /// The concurrency limit is reached. Holds the last response, if any.
@@ -208,7 +208,7 @@ struct CacheEntry {
 
 impl EngineCache {
     /// Tries to acquire permits for a Kafka query.
-    pub fn try_acquire_query(&self, name: &EngineName, now: Instant) -> QueryPermit {
+    pub(crate) fn try_acquire_query(&self, name: &EngineName, now: Instant) -> QueryPermit {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         let Some(brokers) = engine.brokers.clone() else { return QueryPermit::Ask(Permits::new()) };
@@ -224,7 +224,7 @@ impl EngineCache {
     }
 
     /// Returns whether this UID and generation are new, and resets the entry if so.
-    pub fn observe_generation(&self, name: &EngineName, generation: &(String, i64)) -> bool {
+    pub(crate) fn observe_generation(&self, name: &EngineName, generation: &(String, i64)) -> bool {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         if engine.generation == *generation {
@@ -246,17 +246,17 @@ impl EngineCache {
     }
 
     /// Records a failed reconcile, and returns whether the previous one also failed.
-    pub fn record_failure(&self, name: &EngineName) -> bool {
+    pub(crate) fn record_failure(&self, name: &EngineName) -> bool {
         std::mem::replace(&mut self.engines.lock().entry(name.clone()).or_default().failed, true)
     }
 
     /// Records a successful reconcile.
-    pub fn record_success(&self, name: &EngineName) {
+    pub(crate) fn record_success(&self, name: &EngineName) {
         self.update(name, |engine| engine.failed = false);
     }
 
     /// Records the engine's Kafka connection settings. A change makes the next query due immediately.
-    pub fn set_connection(&self, name: &EngineName, connection: &Connection) {
+    pub(crate) fn set_connection(&self, name: &EngineName, connection: &Connection) {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         if engine.connection.as_ref() != Some(connection) {
@@ -276,14 +276,14 @@ impl EngineCache {
     }
 
     /// Whether Kafka rejected the operator's credentials, in which case they should be read again.
-    pub fn has_credential_error(&self, name: &EngineName) -> bool {
+    pub(crate) fn has_credential_error(&self, name: &EngineName) -> bool {
         let engines = self.engines.lock();
         let response = engines.get(name).and_then(|engine| engine.response.as_ref());
         matches!(response, Some(Err(error)) if error.is_credential_error())
     }
 
     /// The cached Kafka response, unless the next query is due.
-    pub fn cached_topics(&self, name: &EngineName, now: Instant) -> Option<TopicsResult> {
+    pub(crate) fn cached_topics(&self, name: &EngineName, now: Instant) -> Option<TopicsResult> {
         let engines = self.engines.lock();
         let engine = engines.get(name)?;
         let fresh = engine.next.is_some_and(|next| now < next);
@@ -292,7 +292,7 @@ impl EngineCache {
 
     /// The cached scan for the first settings entry of this topic ID. Trimming may delete that entry, but it
     /// still identifies the log's owner.
-    pub fn cached_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
+    pub(crate) fn cached_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
         match self.engines.lock().get(name)?.response.as_ref()? {
             Ok(ObservedTopics { log: Some((topic, scan)), .. }) if topic.id == id => Some(scan.clone()),
             Ok(_) | Err(_) => None,
@@ -305,38 +305,38 @@ impl EngineCache {
     }
 
     /// Records the resource version that a write to the engine produced.
-    pub fn record_write(&self, name: &EngineName, version: &str) {
+    pub(crate) fn record_write(&self, name: &EngineName, version: &str) {
         self.update(name, |engine| engine.writes.record(version));
     }
 
     /// The scan so far for the first settings entry of a group's log in epoch `id`.
-    pub fn first_settings_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
+    pub(crate) fn first_settings_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
         let engines = self.engines.lock();
         let (epoch, first) = engines.get(name)?.first.as_ref()?;
         (epoch == id).then(|| first.clone())
     }
 
     /// Records a scan for the first settings entry of a group's log.
-    pub fn record_first_settings_scan(&self, name: &EngineName, id: &str, first: Scan) {
+    pub(crate) fn record_first_settings_scan(&self, name: &EngineName, id: &str, first: Scan) {
         self.update(name, |engine| engine.first = Some((id.to_owned(), first)));
     }
 
     /// Schedules the next periodic check for a Raft engine that does not query Kafka.
-    pub fn schedule_resync(&self, name: &EngineName, now: Instant) {
+    pub(crate) fn schedule_resync(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.next = engine.next.filter(|next| *next > now).or(Some(now + RESYNC_INTERVAL));
         }
     }
 
     /// Progress of the settings scan in epoch `id`.
-    pub fn settings_scan(&self, name: &EngineName, id: &str) -> Option<SettingsScan> {
+    pub(crate) fn settings_scan(&self, name: &EngineName, id: &str) -> Option<SettingsScan> {
         let engines = self.engines.lock();
         let (epoch, progress) = engines.get(name)?.scan.as_ref()?;
         (epoch == id).then(|| progress.clone())
     }
 
     /// Advances the settings scan.
-    pub fn advance_settings_scan(&self, name: &EngineName, id: &str, scan: Scan) {
+    pub(crate) fn advance_settings_scan(&self, name: &EngineName, id: &str, scan: Scan) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             if matches!(scan, Scan::Settings { .. }) {
                 engine.unread_since = None;
@@ -349,18 +349,18 @@ impl EngineCache {
 
     /// Whether a recently appended settings entry has not been read back yet. Another producer's open
     /// transaction can hide it, and without this check every reconcile would append a duplicate.
-    pub fn has_unread_settings(&self, name: &EngineName, now: Instant) -> bool {
+    pub(crate) fn has_unread_settings(&self, name: &EngineName, now: Instant) -> bool {
         let unread_since = self.engines.lock().get(name).and_then(|engine| engine.unread_since);
         unread_since.is_some_and(|since| now.saturating_duration_since(since) < UNREAD_SETTINGS_GRACE)
     }
 
     /// Records that the brokers acknowledged a settings entry.
-    pub fn record_append_acknowledged(&self, name: &EngineName, now: Instant) {
+    pub(crate) fn record_append_acknowledged(&self, name: &EngineName, now: Instant) {
         self.update(name, |engine| engine.unread_since = Some(now));
     }
 
     /// Records that a settings entry may have been appended, so the scan has not reached the end of the log.
-    pub fn record_append_attempt(&self, name: &EngineName) {
+    pub(crate) fn record_append_attempt(&self, name: &EngineName) {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
         if let Some((_, progress)) = &mut engine.scan {
@@ -410,23 +410,23 @@ impl EngineCache {
     }
 
     /// Records that the log topic is about to be created.
-    pub fn record_create_request(&self, name: &EngineName, create_request: CreateRequest) {
+    pub(crate) fn record_create_request(&self, name: &EngineName, create_request: CreateRequest) {
         self.update(name, |engine| engine.create_request = Some(create_request));
     }
 
     /// Clears the create request after it definitely failed.
-    pub fn clear_create_request(&self, name: &EngineName) {
+    pub(crate) fn clear_create_request(&self, name: &EngineName) {
         self.update(name, |engine| engine.create_request = None);
     }
 
     /// Whether this create request was sent and may have succeeded.
-    pub fn has_create_request(&self, name: &EngineName, create_request: &CreateRequest) -> bool {
+    pub(crate) fn has_create_request(&self, name: &EngineName, create_request: &CreateRequest) -> bool {
         let engines = self.engines.lock();
         engines.get(name).is_some_and(|engine| engine.create_request.as_ref() == Some(create_request))
     }
 
     /// Caches a Kafka response and schedules the next query.
-    pub fn record_topics(
+    pub(crate) fn record_topics(
         &self,
         name: &EngineName,
         cluster: Option<Arc<dyn Topics>>,
@@ -449,7 +449,7 @@ impl EngineCache {
     ///
     /// Also drops a cached response in which a topic is missing. Otherwise a newly created topic would appear
     /// lost if the next query is deferred or fails.
-    pub fn invalidate_topics(&self, name: &EngineName) {
+    pub(crate) fn invalidate_topics(&self, name: &EngineName) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.next = None;
             engine.response.take_if(|response| response.as_ref().is_ok_and(ObservedTopics::lacks_topic));
@@ -457,7 +457,7 @@ impl EngineCache {
     }
 
     /// Brings the next check forward because the engine has a problem.
-    pub fn schedule_recheck(&self, name: &EngineName, now: Instant) {
+    pub(crate) fn schedule_recheck(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             // Set a time even if Kafka was never queried, or an engine without credentials would requeue in a
             // tight loop.
@@ -473,24 +473,24 @@ impl EngineCache {
     }
 
     /// The delay until the next periodic reconcile.
-    pub fn requeue_delay(&self, name: &EngineName, has_agents: bool, now: Instant) -> Duration {
+    pub(crate) fn requeue_delay(&self, name: &EngineName, has_agents: bool, now: Instant) -> Duration {
         let next = self.engines.lock().get(name).and_then(|engine| engine.next);
         let due = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
         due.min(if has_agents { PROGRESS_INTERVAL } else { RESYNC_INTERVAL }).max(Duration::from_millis(100))
     }
 
     /// Whether the fast-changing numbers in the status may be updated.
-    pub fn is_progress_due(&self, name: &EngineName, now: Instant) -> bool {
+    pub(crate) fn is_progress_due(&self, name: &EngineName, now: Instant) -> bool {
         self.engines.lock().get(name).is_none_or(|entry| entry.writes.is_progress_due(now))
     }
 
     /// Records that the fast-changing numbers were written.
-    pub fn record_progress_write(&self, name: &EngineName, now: Instant) {
+    pub(crate) fn record_progress_write(&self, name: &EngineName, now: Instant) {
         self.update(name, |engine| engine.writes.progress = Some(now));
     }
 
     /// Whether to suppress a transient status. Returns `false` once it has lasted too long.
-    pub fn suppresses_status(&self, name: &EngineName, is_transient: bool, now: Instant) -> bool {
+    pub(crate) fn suppresses_status(&self, name: &EngineName, is_transient: bool, now: Instant) -> bool {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return is_transient };
         engine.transient_since = if is_transient { engine.transient_since.or(Some(now)) } else { None };
@@ -500,7 +500,7 @@ impl EngineCache {
     }
 
     /// Runs `update` on the engine's remediation state.
-    pub fn with_eviction_history<T>(
+    pub(crate) fn with_eviction_history<T>(
         &self,
         name: &EngineName,
         update: impl FnOnce(&mut EvictionHistory) -> T,
@@ -510,7 +510,7 @@ impl EngineCache {
     }
 
     /// The Kafka client that the engine used last.
-    pub fn kafka_client(&self, name: &EngineName) -> Option<Arc<dyn Topics>> {
+    pub(crate) fn kafka_client(&self, name: &EngineName) -> Option<Arc<dyn Topics>> {
         self.engines.lock().get(name)?.cluster.clone()
     }
 

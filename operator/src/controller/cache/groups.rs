@@ -40,12 +40,12 @@ pub struct Survey {
 
 impl GroupCache {
     /// Whether positions and timestamps in the status are due for an update.
-    pub fn is_progress_due(&self, name: &GroupName, now: Instant) -> bool {
+    pub(crate) fn is_progress_due(&self, name: &GroupName, now: Instant) -> bool {
         self.0.lock().get(name).is_none_or(|entry| entry.writes.is_progress_due(now))
     }
 
     /// Records that positions and timestamps were written.
-    pub fn record_progress_write(&self, name: &GroupName, now: Instant) {
+    pub(crate) fn record_progress_write(&self, name: &GroupName, now: Instant) {
         self.0.lock().entry(name.clone()).or_default().writes.progress = Some(now);
     }
 
@@ -55,12 +55,12 @@ impl GroupCache {
     }
 
     /// Records the resource version that a write produced.
-    pub fn record_write(&self, name: &GroupName, version: &str) {
+    pub(crate) fn record_write(&self, name: &GroupName, version: &str) {
         self.0.lock().entry(name.clone()).or_default().writes.record(version);
     }
 
     /// The cached survey of this epoch.
-    pub fn survey(&self, name: &GroupName, epoch: &Incarnation, now: Instant) -> Survey {
+    pub(crate) fn survey(&self, name: &GroupName, epoch: &Incarnation, now: Instant) -> Survey {
         let entries = self.0.lock();
         let survey =
             entries.get(name).and_then(|entry| entry.survey.as_ref()).filter(|survey| survey.0 == *epoch);
@@ -74,7 +74,7 @@ impl GroupCache {
     }
 
     /// Records a survey of this epoch. `None` means that it failed.
-    pub fn record_survey(
+    pub(crate) fn record_survey(
         &self,
         name: &GroupName,
         epoch: &Incarnation,
@@ -107,7 +107,7 @@ impl GroupCache {
     }
 
     /// Records a decisions topic lookup.
-    pub fn record_decisions(
+    pub(crate) fn record_decisions(
         &self,
         name: &GroupName,
         (uid, topic): (String, String),
@@ -118,7 +118,7 @@ impl GroupCache {
     }
 
     /// Drops the cached topic state, because the group has a leader that may publish more.
-    pub fn clear_topic_state(&self, name: &GroupName) {
+    pub(crate) fn clear_topic_state(&self, name: &GroupName) {
         if let Some(entry) = self.0.lock().get_mut(name) {
             entry.survey = None;
             entry.decisions = None;

@@ -50,7 +50,12 @@ impl GroupView {
 }
 
 /// Collects the state of the named group from the watch and reconcile caches.
-pub fn group_view(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Context) -> GroupView {
+pub(crate) fn group_view(
+    engine: &EngineName,
+    group: &str,
+    pods: &[Arc<Pod>],
+    context: &Context,
+) -> GroupView {
     let object = context.stores.groups.get(&ObjectRef::new(group).within(&engine.namespace));
     let empty = ConsensusGroupStatus::default();
     let status = object.as_ref().and_then(|object| object.status.as_ref()).unwrap_or(&empty);
@@ -77,7 +82,7 @@ pub fn group_view(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: 
 
 /// PEM CA bundles. Each is `None` until its CA exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CaBundles {
+pub(crate) struct CaBundles {
     /// Verifies the operator's endpoint at which sidecars request certificates.
     pub issuer: Option<String>,
     /// Verifies the peer certificates that the operator issues to sidecars.
@@ -88,7 +93,7 @@ pub struct CaBundles {
 ///
 /// # Errors
 /// Fails if a Secret cannot be read.
-pub async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
+pub(crate) async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
     let webhook::Config { operator_namespace, webhook_secret, peers_secret, .. } = &context.certs;
     let names = [webhook_secret.clone(), peers_secret.clone()].into();
     let secrets = context.secrets.get(&context.client, operator_namespace, names, false).await?;
@@ -102,7 +107,7 @@ pub async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
 
 /// Converts a member's scan response to the type that all backends share.
 #[must_use]
-pub fn scan(scanned: Scanned) -> Scan {
+pub(crate) fn scan(scanned: Scanned) -> Scan {
     match scanned {
         Scanned::Settings { position, settings } => Scan::Settings { position: position.0, settings },
         Scanned::Unreadable { why: error } => Scan::Unreadable(error),

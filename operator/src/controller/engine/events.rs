@@ -62,7 +62,10 @@ pub fn changes(
 
 /// Events for the actions that the operator took, or that the brokers do not support.
 #[must_use]
-pub fn action_events(object: &DecisionEngine, actions: Vec<(&'static str, String)>) -> Vec<PendingEvent> {
+pub(crate) fn action_events(
+    object: &DecisionEngine,
+    actions: Vec<(&'static str, String)>,
+) -> Vec<PendingEvent> {
     let type_ = |reason| if reason == "TopicSettingUnsupported" { Warning } else { Normal };
     actions.into_iter().map(|(reason, message)| type_(reason).about(object, reason, message)).collect()
 }

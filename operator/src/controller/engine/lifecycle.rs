@@ -104,7 +104,7 @@ fn deadline_passed(object: &DecisionEngine, now: Timestamp) -> bool {
 ///
 /// # Errors
 /// Fails if the finalizer cannot be written.
-pub async fn sync_finalizer(
+pub(crate) async fn sync_finalizer(
     name: &EngineName,
     object: &DecisionEngine,
     context: &Context,
@@ -285,7 +285,7 @@ pub async fn pause(
 ///
 /// # Errors
 /// Fails if the engine cannot be read or its status cannot be written.
-pub async fn set_not_ready(
+pub(crate) async fn set_not_ready(
     name: &EngineName,
     reason: &str,
     message: String,
@@ -339,7 +339,7 @@ fn with_condition(
 ///
 /// # Errors
 /// Fails if a request to the API server fails.
-pub async fn finalize_or_pause(
+pub(crate) async fn finalize_or_pause(
     name: &EngineName,
     context: &Context,
 ) -> Result<Option<Duration>, apply::Error> {

@@ -44,7 +44,7 @@ const STALE_CACHE_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of a remediation pass.
 #[derive(Debug, Default)]
-pub struct RemediationResult {
+pub(crate) struct RemediationResult {
     /// Warnings to report as conditions.
     pub alerts: Vec<Alert>,
     /// Events for actions that were taken or blocked.
@@ -61,7 +61,7 @@ pub struct RemediationResult {
 }
 
 /// Runs one remediation pass. It evicts at most one pod, and the next pass starts from fresh state.
-pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) -> RemediationResult {
+pub(crate) async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) -> RemediationResult {
     Box::pin(with_workloads(engine, fetched, &Workloads::default(), context)).await
 }
 

@@ -158,7 +158,7 @@ pub fn is_ready(status: &DecisionEngineStatus) -> bool {
 
 /// Whether the engine was ready and idle, and the new status removes condition types without adding any.
 #[must_use]
-pub fn only_drops_conditions(previous: &DecisionEngineStatus, status: &DecisionEngineStatus) -> bool {
+pub(crate) fn only_drops_conditions(previous: &DecisionEngineStatus, status: &DecisionEngineStatus) -> bool {
     let has = |status: &DecisionEngineStatus, type_: &str| status.conditions.iter().any(|c| c.type_ == type_);
     is_ready(previous)
         && !has(previous, RECONCILING)

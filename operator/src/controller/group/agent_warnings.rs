@@ -13,7 +13,7 @@ use crate::remediation::{mirror_stalls, volumes};
 
 /// Returns the current warnings. `existing` holds the current conditions.
 #[must_use]
-pub fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
+pub(crate) fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
     let mut alerts = [volumes::volume_warnings(view), mirror_stalls::stalled(view)].concat();
     let has_no_heartbeats = view.agents.values().all(|agent| agent.heartbeat.is_none());
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);

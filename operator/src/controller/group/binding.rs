@@ -21,7 +21,7 @@ pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
 /// A log belongs to one engine permanently. If that engine is briefly absent, its pods keep running, and
 /// another engine's pods must not replace them.
 #[must_use]
-pub fn select_engine(
+pub(crate) fn select_engine(
     bound: Option<&EngineStatus>,
     started: bool,
     candidates: &[Arc<DecisionEngine>],

@@ -39,7 +39,7 @@ pub fn changes(
 
 /// Events for completed actions.
 #[must_use]
-pub fn action_events(group: &ConsensusGroup, actions: &[(&'static str, String)]) -> Vec<PendingEvent> {
+pub(crate) fn action_events(group: &ConsensusGroup, actions: &[(&'static str, String)]) -> Vec<PendingEvent> {
     actions.iter().map(|(reason, message)| Normal.about(group, reason, message)).collect()
 }
 

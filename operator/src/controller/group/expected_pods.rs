@@ -12,7 +12,7 @@ use crate::kubernetes::pods;
 /// Maps existing pods and missing member pods to their StatefulSet, or to `None` for a running pod without
 /// one. Terminating pods of other controllers are omitted, because their replacements' names are unknown.
 #[must_use]
-pub fn stateful_sets<'a>(
+pub(crate) fn stateful_sets<'a>(
     pods: &[&Pod],
     members: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<String, Option<String>> {

@@ -298,7 +298,7 @@ async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGr
 ///
 /// # Errors
 /// If the request fails or times out.
-pub async fn read_group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
+pub(crate) async fn read_group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
     let groups = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
     read(name, groups.get_opt(&name.name)).await
 }

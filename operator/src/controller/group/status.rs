@@ -156,7 +156,7 @@ fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
 
 /// Returns `previous` with one condition added or replaced.
 #[must_use]
-pub fn with_condition(
+pub(crate) fn with_condition(
     previous: &ConsensusGroupStatus,
     type_: &str,
     message: &str,

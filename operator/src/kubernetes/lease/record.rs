@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 
 /// The lease duration. It is measured from when this process observed the last renewal, so node clocks need
 /// not agree.
-pub const DURATION: Duration = Duration::from_secs(15);
+pub(crate) const DURATION: Duration = Duration::from_secs(15);
 
 /// An observed Lease, and when it was last seen to change.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +61,12 @@ pub fn claim(
 /// The spec that takes the Lease from any holder for `duration`. The holder steps down when it sees the
 /// change.
 #[must_use]
-pub fn seize(previous: Option<&LeaseSpec>, identity: &str, duration: Duration, time: Timestamp) -> LeaseSpec {
+pub(crate) fn seize(
+    previous: Option<&LeaseSpec>,
+    identity: &str,
+    duration: Duration,
+    time: Timestamp,
+) -> LeaseSpec {
     LeaseSpec {
         holder_identity: Some(identity.to_owned()),
         lease_duration_seconds: i32::try_from(duration.as_secs()).ok(),

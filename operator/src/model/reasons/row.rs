@@ -2,7 +2,6 @@
 
 /// A situation that Decree reports, in a condition, an Event, a sidecar's status or a finding.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reason {
     /// The CamelCase name, which never changes once released.
     pub name: &'static str,
@@ -16,7 +15,6 @@ pub struct Reason {
 
 /// A way in which a reason is treated specially.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Trait {
     /// If agents keep reporting it, the operator shows it on their engine.
     Relayed,

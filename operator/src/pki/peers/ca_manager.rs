@@ -34,7 +34,7 @@ pub type Authority = watch::Receiver<Option<Arc<Material>>>;
 
 /// Maintains the peer CA and publishes each new version.
 #[derive(Debug)]
-pub struct PeerCaManager {
+pub(crate) struct PeerCaManager {
     store: CaStore,
     current: watch::Sender<Option<Arc<Material>>>,
 }
@@ -42,7 +42,7 @@ pub struct PeerCaManager {
 impl PeerCaManager {
     /// Uses the Secret `name` in `namespace`. Retries until the cluster's UID is known, and returns `None` if
     /// `stop` is cancelled first.
-    pub async fn new(
+    pub(crate) async fn new(
         client: Client,
         namespace: String,
         name: String,
@@ -70,7 +70,7 @@ impl PeerCaManager {
     }
 
     /// Watches and maintains the CA until `stop` is cancelled.
-    pub async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         let mut secrets = watch_object(self.store.secrets(), self.store.name()).default_backoff().boxed();
         // A failure waits at least twice as long as the poll for a missing CA below.
         let failure_delays = || retry_delays().skip(1);

@@ -78,7 +78,7 @@ pub trait TokenReviewer: Send + Sync + fmt::Debug {
 }
 
 /// Reviews tokens with the Kubernetes API server.
-pub struct ApiTokenReviewer {
+pub(crate) struct ApiTokenReviewer {
     client: Client,
     uid: OnceCell<String>,
 }
@@ -92,7 +92,7 @@ impl fmt::Debug for ApiTokenReviewer {
 impl ApiTokenReviewer {
     /// Creates a reviewer that uses `client`.
     #[must_use]
-    pub fn new(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client, uid: OnceCell::new() }
     }
 }

@@ -128,7 +128,7 @@ impl Agreement {
     /// Whether `self` takes precedence over `other`: `Diverged` over `Equal`, and `Equal` over `Unknown`. Of two
     /// divergences, the one wins that says what differs, then the earlier one, then the one that covers more pods.
     #[must_use]
-    pub fn takes_precedence_over(&self, other: &Self) -> bool {
+    pub(crate) fn takes_precedence_over(&self, other: &Self) -> bool {
         let weight = |agreement: &Self| match agreement {
             Self::Unknown => (0, Reverse(Position(0)), 0),
             Self::Equal => (1, Reverse(Position(0)), 0),

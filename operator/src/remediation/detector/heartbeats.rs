@@ -159,7 +159,7 @@ impl Heartbeats {
 
     /// The reason the engine's heartbeats cannot be read, if one is known.
     #[must_use]
-    pub fn read_error(&self, name: &EngineName, now: Instant) -> Option<String> {
+    pub(crate) fn read_error(&self, name: &EngineName, now: Instant) -> Option<String> {
         let engines = self.engines.lock();
         let (since, message) = engines.get(name)?.read_error.as_ref()?;
         (now.saturating_duration_since(*since) < READ_ERROR_TTL).then(|| message.clone())

@@ -30,7 +30,7 @@ pub struct ExpectedPod {
 
 /// Tracks the heartbeats of one engine's agents.
 #[derive(Clone, Debug)]
-pub struct Detector {
+pub(crate) struct Detector {
     timeout: Duration,
     /// The lag above which agents are watched for a sustained lag, if they are.
     max_lag: Option<Duration>,
@@ -199,7 +199,7 @@ fn activation(heartbeat: &Heartbeat) -> Option<u32> {
 impl Detector {
     /// Creates a detector with no agents.
     #[must_use]
-    pub fn new(interval: Duration, misses: u32) -> Self {
+    pub(crate) fn new(interval: Duration, misses: u32) -> Self {
         let mut new = Self {
             timeout: Duration::ZERO,
             max_lag: None,
@@ -214,7 +214,7 @@ impl Detector {
     }
 
     /// Sets the timeout to `misses` intervals, plus half an interval for transit time.
-    pub fn configure(&mut self, interval: Duration, misses: u32) {
+    pub(crate) fn configure(&mut self, interval: Duration, misses: u32) {
         self.timeout = interval * misses + interval / 2;
     }
 
@@ -229,7 +229,7 @@ impl Detector {
 
     /// Records a change of heartbeat source. The gap does not count against any agent, and suspect agents
     /// stay suspect.
-    pub fn interrupt(&mut self, now: Instant) {
+    pub(crate) fn interrupt(&mut self, now: Instant) {
         for uid in self.view(now).summary().suspect {
             if let Some(agent) = self.agents.get_mut(&uid) {
                 agent.suspected = Some(now);
@@ -243,12 +243,12 @@ impl Detector {
 
     /// Whether any agent's sidecar is running.
     #[must_use]
-    pub fn expects_any(&self) -> bool {
+    pub(crate) fn expects_any(&self) -> bool {
         self.agents.values().any(|agent| agent.running_since.is_some())
     }
 
     /// Replaces the set of expected pods.
-    pub fn expect(&mut self, pods: Vec<ExpectedPod>, now: Instant) {
+    pub(crate) fn expect(&mut self, pods: Vec<ExpectedPod>, now: Instant) {
         let mut previous = std::mem::take(&mut self.agents);
         for expected in pods {
             let known = previous.remove(&expected.uid);
@@ -283,7 +283,7 @@ impl Detector {
 
     /// Records a heartbeat received at `now`, which may be in the past. Ignores unknown pods, because other
     /// clients may write to the topic.
-    pub fn record_heartbeat(&mut self, heartbeat: Heartbeat, now: Instant) {
+    pub(crate) fn record_heartbeat(&mut self, heartbeat: Heartbeat, now: Instant) {
         let Some(agent) = self.agents.get_mut(&heartbeat.uid) else { return };
         if agent.last.as_ref().is_some_and(|(last, _)| *last > now) {
             return;
@@ -350,7 +350,7 @@ impl Detector {
 
     /// The state of all agents at `now`.
     #[must_use]
-    pub fn view(&self, now: Instant) -> View {
+    pub(crate) fn view(&self, now: Instant) -> View {
         let is_recent = |since: Instant| now.saturating_duration_since(since) <= self.timeout;
         let receiving_since = if self.last_any.is_some_and(is_recent) { self.receiving_since } else { None };
         let agents = self

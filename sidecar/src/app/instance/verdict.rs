@@ -45,7 +45,7 @@ pub enum Observation {
 impl Observation {
     /// Converts the result of [`InstanceDetector::current`](super::InstanceDetector::current), logging any error.
     #[must_use]
-    pub fn from_result(current: Result<Option<InstanceId>, Error>) -> Self {
+    pub(crate) fn from_result(current: Result<Option<InstanceId>, Error>) -> Self {
         match current {
             Ok(Some(instance)) => Self::Life(instance),
             Ok(None) => Self::Nobody,
@@ -145,7 +145,7 @@ pub enum Recovery {
 
 /// Chooses the action for `verdict`. `restart` says what must be restarted to reset the application's state.
 #[must_use]
-pub fn plan_recovery(verdict: Verdict, restart: Restart) -> Recovery {
+pub(crate) fn plan_recovery(verdict: Verdict, restart: Restart) -> Recovery {
     match (verdict, restart) {
         (Verdict::Known, _) => Recovery::GoOn,
         (Verdict::New(why), Restart::Container) => Recovery::Rebuild(why),

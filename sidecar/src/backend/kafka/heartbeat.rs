@@ -12,7 +12,7 @@ use crate::log::failures::{BlockedOperations, Operation};
 
 /// Publishes heartbeats to a Kafka topic.
 #[derive(Debug)]
-pub struct TopicPublisher {
+pub(crate) struct TopicPublisher {
     producer: Producer,
     name: String,
     blocked: BlockedOperations,
@@ -22,7 +22,7 @@ pub struct TopicPublisher {
 impl TopicPublisher {
     /// Creates a publisher for the topic `name` that shares `producer` with proposals.
     #[must_use]
-    pub fn new(producer: Producer, name: String, blocked: BlockedOperations) -> Self {
+    pub(crate) fn new(producer: Producer, name: String, blocked: BlockedOperations) -> Self {
         Self { producer, name, blocked, isolated: false }
     }
 

@@ -9,7 +9,7 @@ use crate::log::failures::{BlockedOperations, Operation};
 
 /// Publishes heartbeats to a Pulsar topic. They also reveal whether the brokers accept the agent's credentials.
 #[derive(Debug)]
-pub struct HeartbeatPublisher {
+pub(crate) struct HeartbeatPublisher {
     producer: Producer,
     blocked: BlockedOperations,
 }
@@ -17,7 +17,7 @@ pub struct HeartbeatPublisher {
 impl HeartbeatPublisher {
     /// Creates a publisher without connecting.
     #[must_use]
-    pub fn new(connection: Connection, topic: String, blocked: BlockedOperations) -> Self {
+    pub(crate) fn new(connection: Connection, topic: String, blocked: BlockedOperations) -> Self {
         Self { producer: Producer::new(connection, topic), blocked }
     }
 }

@@ -77,7 +77,7 @@ impl Handle {
 
 /// The task that groups queued entries into batches.
 #[derive(Debug)]
-pub struct AppendBatcher {
+pub(crate) struct AppendBatcher {
     node: Arc<RaftNode>,
     sequencer: Arc<Sequencer>,
     queue: mpsc::Receiver<PendingAppend>,
@@ -86,14 +86,14 @@ pub struct AppendBatcher {
 impl AppendBatcher {
     /// Creates the task and its handle.
     #[must_use]
-    pub fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> (Self, Handle) {
+    pub(crate) fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE_ENTRIES);
         let handle = Handle { queue: sender, budget: Arc::new(Semaphore::new(QUEUE_KIB)) };
         (Self { node, sequencer, queue }, handle)
     }
 
     /// Runs until `stop` is canceled. Pending appends then fail with [`Error::Unknown`].
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batches = JoinSet::<Duration>::new();
         let mut pacer = Pacer::default();
         loop {

@@ -109,13 +109,13 @@ impl Leadership {
 
     /// Whether the group uses `Published` durability, where entries become visible only once published.
     #[must_use]
-    pub fn requires_publishing(&self) -> bool {
+    pub(crate) fn requires_publishing(&self) -> bool {
         self.node.is_published()
     }
 
     /// Returns the shared ingest and publish status.
     #[must_use]
-    pub fn mirror_status(&self) -> &MirrorStatus {
+    pub(crate) fn mirror_status(&self) -> &MirrorStatus {
         &self.node.mirrored
     }
 
@@ -134,7 +134,7 @@ impl Leadership {
     /// Returns the Raft index of the first entry after `position`, which may belong to an earlier
     /// incarnation.
     #[must_use]
-    pub fn index_after(&self, position: Position) -> u64 {
+    pub(crate) fn index_after(&self, position: Position) -> u64 {
         let index = self.node.index(position);
         if self.node.position(index) <= position { index + 1 } else { index }
     }

@@ -48,7 +48,7 @@ pub async fn to(node: &RaftNode, to: MemberId) -> Result<(), Error> {
 
 /// Transfers leadership to any voter, most up-to-date first. Returns `true` if this member is no longer the
 /// leader.
-pub async fn to_any(node: &RaftNode, limit: Duration) -> bool {
+pub(crate) async fn to_any(node: &RaftNode, limit: Duration) -> bool {
     to_one_of(node, transfer_targets(node), limit).await
 }
 
@@ -72,7 +72,7 @@ async fn to_one_of(node: &RaftNode, targets: Vec<MemberId>, limit: Duration) -> 
 ///
 /// The followers can commit without the leader's disk, but the leader treats an entry as committed only after
 /// its own write. Until then, read barriers and publishing are blocked.
-pub async fn on_disk_stall(node: &RaftNode, threshold: Duration) {
+pub(crate) async fn on_disk_stall(node: &RaftNode, threshold: Duration) {
     loop {
         tokio::time::sleep(threshold / 2).await;
         let stalled = node.store.writing_for().filter(|time| *time >= threshold);
@@ -90,7 +90,7 @@ pub async fn on_disk_stall(node: &RaftNode, threshold: Duration) {
 ///
 /// The delay doubles after each attempt. Otherwise a group whose disks are all full would change leaders
 /// constantly.
-pub async fn on_disk_full(node: &RaftNode) {
+pub(crate) async fn on_disk_full(node: &RaftNode) {
     let mut delay = TRANSFER_TIMEOUT;
     let mut backoff = BACKOFF.build();
     loop {

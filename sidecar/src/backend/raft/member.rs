@@ -113,7 +113,7 @@ impl LocalMember {
     }
 
     /// Stores the opened log. Only the first call has an effect.
-    pub fn set_log(&self, log: RaftLog) {
+    pub(crate) fn set_log(&self, log: RaftLog) {
         let _ = self.0.log.set(log);
         self.0.opened.send_replace(true);
     }
@@ -125,7 +125,7 @@ impl LocalMember {
     }
 
     /// Waits for the log to open. Returns `None` on timeout.
-    pub async fn wait_for_log(&self, limit: Duration) -> Option<&RaftLog> {
+    pub(crate) async fn wait_for_log(&self, limit: Duration) -> Option<&RaftLog> {
         let mut opened = self.0.opened.subscribe();
         // The sender cannot be dropped, because `self` owns it.
         let _ = timeout(limit, opened.wait_for(|opened| *opened)).await;
@@ -159,7 +159,7 @@ impl LocalMember {
 
     /// Returns the state of the operator's requests to restore from the decisions topic.
     #[must_use]
-    pub fn restore_requests(&self) -> &RestoreRequests {
+    pub(crate) fn restore_requests(&self) -> &RestoreRequests {
         &self.0.restore_requests
     }
 
@@ -167,20 +167,20 @@ impl LocalMember {
     ///
     /// # Errors
     /// See [`Disk::schedule_restored`].
-    pub async fn finish_restore(&self) -> Result<(), Error> {
+    pub(crate) async fn finish_restore(&self) -> Result<(), Error> {
         self.0.disk.schedule_restored().await?;
         self.0.restart.cancel();
         Ok(())
     }
 
     /// Waits until recovery requests a restart.
-    pub async fn restart_requested(&self) {
+    pub(crate) async fn restart_requested(&self) {
         self.0.restart.cancelled().await;
     }
 
     /// Whether this member is a voter that the operator must replace before it terminates.
     #[must_use]
-    pub fn needs_replacement(&self) -> bool {
+    pub(crate) fn needs_replacement(&self) -> bool {
         let is_managed = self.genesis().is_some_and(|genesis| genesis.to_wire().is_some());
         let may_exit = self.0.disk.freeze_state().is_frozen() || self.is_released();
         is_managed && !may_exit && self.log().is_some_and(RaftLog::is_voter)
@@ -227,13 +227,13 @@ impl LocalMember {
     }
 
     /// Sets or clears the user-facing report of what the member is waiting for.
-    pub fn set_wait_reason(&self, trouble: Option<Trouble>) {
+    pub(crate) fn set_wait_reason(&self, trouble: Option<Trouble>) {
         *self.0.wait_reason.lock() = trouble;
     }
 
     /// Returns what the member is waiting for, if anything.
     #[must_use]
-    pub fn wait_reason(&self) -> Option<Trouble> {
+    pub(crate) fn wait_reason(&self) -> Option<Trouble> {
         self.0.wait_reason.lock().clone()
     }
 }

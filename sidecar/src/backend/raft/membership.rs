@@ -23,7 +23,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A learner within this many entries of the commit index counts as caught up, because replication outpaces
 /// new appends.
-pub const MAX_PROMOTION_LAG: u64 = 1000;
+pub(crate) const MAX_PROMOTION_LAG: u64 = 1000;
 
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -94,7 +94,7 @@ impl RaftNode {
     }
 
     /// Waits until this member learns of a leader other than `leader`.
-    pub async fn leader_changed(&self, leader: MemberId) {
+    pub(crate) async fn leader_changed(&self, leader: MemberId) {
         // The full metrics change with every entry and would wake every waiter each time.
         let mut metrics = self.raft.server_metrics();
         loop {
@@ -106,7 +106,7 @@ impl RaftNode {
     }
 
     /// Sleeps briefly before the caller polls again.
-    pub async fn poll_delay(&self) {
+    pub(crate) async fn poll_delay(&self) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 

@@ -24,7 +24,7 @@ use quorum::{QUORUM_TIMEOUT, QuorumCheck, Term};
 /// Maximum number of callers waiting for the next request.
 const MAX_WAITERS: usize = 4096;
 /// Timeout for getting a read index, including finding the leader and waiting for its disk.
-pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Waiter = oneshot::Sender<Result<u64, Error>>;
 
@@ -55,7 +55,7 @@ impl Handle {
 /// A caller that arrives while a request is in flight waits for the next one, because the in-flight response
 /// could be stale for that caller.
 #[derive(Debug)]
-pub struct ReadIndexBatcher {
+pub(crate) struct ReadIndexBatcher {
     node: Arc<RaftNode>,
     queue: mpsc::Receiver<Waiter>,
 }
@@ -63,13 +63,13 @@ pub struct ReadIndexBatcher {
 impl ReadIndexBatcher {
     /// Creates the task and its handle.
     #[must_use]
-    pub fn new(node: Arc<RaftNode>) -> (Self, Handle) {
+    pub(crate) fn new(node: Arc<RaftNode>) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(MAX_WAITERS);
         (Self { node, queue }, Handle(sender))
     }
 
     /// Runs until `stop` is canceled.
-    pub async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         let reader = HeadReader::new(&self.node);
         stop.run_until_cancelled(shared_request::serve(self.queue, || true, || reader.request_head())).await;
     }
@@ -156,11 +156,11 @@ impl<'n> HeadReader<'n> {
 ///
 /// Under `Published` durability the head excludes unpublished entries, because none of them has been
 /// acknowledged.
-pub async fn leader_head(node: &RaftNode, limit: Duration) -> Option<u64> {
+pub(crate) async fn leader_head(node: &RaftNode, limit: Duration) -> Option<u64> {
     HeadReader::new(node).leader_head(limit).await
 }
 
 /// Like [`leader_head`], but includes committed entries that are not published yet.
-pub async fn committed_head(node: &RaftNode, limit: Duration) -> Option<u64> {
+pub(crate) async fn committed_head(node: &RaftNode, limit: Duration) -> Option<u64> {
     HeadReader::new(node).committed_head(limit).await
 }

@@ -36,7 +36,7 @@ const MAX_WAIT: Duration = Duration::from_hours(24);
 
 /// A [`Reader`] over the local member's log.
 #[derive(Debug)]
-pub struct GroupReader {
+pub(crate) struct GroupReader {
     node: Arc<RaftNode>,
     head: read_index::Handle,
     readable: watch::Receiver<u64>,
@@ -48,7 +48,7 @@ pub struct GroupReader {
 impl GroupReader {
     /// Creates a reader that starts at Raft index `next`.
     #[must_use]
-    pub fn new(node: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
+    pub(crate) fn new(node: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
         let readable = node.store.readable();
         Self { node, head, readable, next, timer: None }
     }
@@ -146,7 +146,7 @@ fn check(node: &RaftNode, next: u64) -> Result<(), Error> {
 ///
 /// # Errors
 /// Fails if the disk cannot be read.
-pub async fn first_visible(node: &RaftNode, range: Range<u64>) -> Result<Option<u64>, Error> {
+pub(crate) async fn first_visible(node: &RaftNode, range: Range<u64>) -> Result<Option<u64>, Error> {
     let mut from = range.start;
     while from < range.end {
         let read = node.store.read(from..range.end, PEEK_BYTES).await.map_err(damaged)?;

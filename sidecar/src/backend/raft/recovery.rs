@@ -45,7 +45,7 @@ pub enum RecoveryStep {
 ///
 /// # Errors
 /// Fails if the file cannot be read or parsed.
-pub fn read_step(folder: &Path) -> io::Result<Option<RecoveryStep>> {
+pub(crate) fn read_step(folder: &Path) -> io::Result<Option<RecoveryStep>> {
     match fs::read(folder.join(FILE_NAME)) {
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
@@ -80,7 +80,10 @@ pub(crate) fn clear_step(folder: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the disk is unusable.
-pub fn run_pending(folder: &Path, new_id: impl FnOnce() -> MemberId) -> Result<bool, log_store::Error> {
+pub(crate) fn run_pending(
+    folder: &Path,
+    new_id: impl FnOnce() -> MemberId,
+) -> Result<bool, log_store::Error> {
     let failed = |error: io::Error| log_store::Error { attempt: "recover", detail: error.to_string() };
     let step = read_step(folder).map_err(failed)?;
     if step != Some(RecoveryStep::Restored) {

@@ -22,7 +22,7 @@ use super::types::{Fatal, Proposal, TypeConfig};
 use crate::protocol::note::{Content, Note};
 
 /// Timeout for replicating a batch to a quorum's disks.
-pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum bytes in the log that are unflushed or uncommitted. Beyond this, proposals are rejected so that a
 /// slow disk or quorum cannot exhaust memory or disk space.
@@ -100,7 +100,7 @@ impl Sequencer {
 
     /// Appends records without checking the limits. The leader's own entries need this, because they drain
     /// the backlog.
-    pub async fn append_unchecked(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
+    pub(crate) async fn append_unchecked(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
         let count = records.len();
         let unknown = |why: &str| vec![ProposeResult::Unknown(why.to_owned()); count];
         match timeout(COMMIT_TIMEOUT, self.submit(records)).await {

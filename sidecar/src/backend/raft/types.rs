@@ -81,7 +81,7 @@ pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 /// An `AppendEntries` request or heartbeat.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 /// The result of an `AppendEntries` request: the last matching entry, or the reason for rejection.
-pub type AppendResult = openraft::raft::AppendResult<TypeConfig>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 /// The response to an `InstallSnapshot` request.
 pub type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
 /// A leadership transfer request.
@@ -89,4 +89,4 @@ pub type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
 /// The response to a [`TransferRequest`].
 pub type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 /// The error that openraft returns once it has stopped.
-pub type Fatal = openraft::errors::Fatal<TypeConfig>;
+pub(crate) type Fatal = openraft::errors::Fatal<TypeConfig>;

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// The part of the history to export, and what to store with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Request {
     /// The last point to include. Default: the log's end.
     pub until: Option<Point>,

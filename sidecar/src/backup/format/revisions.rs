@@ -20,7 +20,6 @@ const MAX_ACTIVATIONS: usize = 1024;
 /// The revisions of one class in an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClassRevisions {
     /// The revision that was active at the export's end, if any was.
     pub active: Option<String>,
@@ -36,7 +35,6 @@ pub struct ClassRevisions {
 
 /// A change of a class's state that a replay of the export does not repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Crossing {
     /// The position of the snapshot from which the class continued.
     pub position: Position,
@@ -47,7 +45,6 @@ pub struct Crossing {
 /// How a class gets a state other than by applying commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum StateChange {
     /// `rollout.initialState: FirstPod`.
     FirstStart,
@@ -87,7 +84,6 @@ impl ClassRevisions {
 
 /// Consecutive positions that one revision applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RevisionRange {
     /// The revision's name in the exported engine.
     pub revision: String,

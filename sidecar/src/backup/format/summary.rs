@@ -16,7 +16,6 @@ use crate::snapshot::manifest::AppState;
 /// What a verified export holds. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Summary {
     /// Unique to this export.
     pub id: String,
@@ -65,7 +64,6 @@ pub struct Summary {
 /// One class's snapshot in an export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SnapshotSummary {
     /// `None` if it is for an engine's only class, whatever its name.
     pub class: Option<String>,

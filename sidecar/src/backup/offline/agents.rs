@@ -26,7 +26,6 @@ use crate::snapshot::store::Store;
 
 /// The directories of one stopped agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AgentDirs {
     /// The directory with the sidecar configuration and the files that it references.
     pub config: PathBuf,

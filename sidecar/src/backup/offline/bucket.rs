@@ -23,7 +23,6 @@ use crate::snapshot::s3::S3Store;
 
 /// How to reach a bucket, beyond what the provider's variables say.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct BucketAccess {
     /// Replaces the credentials of the environment.
     pub key: Option<AccessKey>,

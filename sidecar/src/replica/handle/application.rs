@@ -113,7 +113,7 @@ impl Handle {
     ///
     /// # Errors
     /// The problem to return to the client with status 503.
-    pub fn responder_known(&self) -> Result<(), Trouble> {
+    pub(crate) fn responder_known(&self) -> Result<(), Trouble> {
         if self.accepts_any_instance() { Ok(()) } else { self.observe_known().map(drop) }
     }
 

@@ -124,7 +124,7 @@ impl Progress {
     /// second heartbeat prefers the latter, because agents under steady load rarely idle at the same
     /// position.
     #[must_use]
-    pub fn reported_digest(&self, sequence: u64) -> Option<&Digest> {
+    pub(crate) fn reported_digest(&self, sequence: u64) -> Option<&Digest> {
         let here = if self.caught_up() { self.digest.as_ref() } else { None };
         let compared = self.compared.as_ref();
         if sequence.is_multiple_of(2) { here.or(compared) } else { compared.or(here) }

@@ -92,7 +92,7 @@ impl Source {
 
 /// The 408 problem for a client that sends its body too slowly.
 #[must_use]
-pub fn body_timeout() -> Problem {
+pub(crate) fn body_timeout() -> Problem {
     Problem::new(
         StatusCode::REQUEST_TIMEOUT,
         "body-late",

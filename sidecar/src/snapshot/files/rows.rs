@@ -22,7 +22,6 @@ const TIME: &str = "0123456789-:.+TZ";
 
 /// A row that differs between two volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RowDifference {
     /// Its primary key, as in `id = 7`. Empty if the rows cannot be paired by one.
     pub key: String,

@@ -13,7 +13,7 @@ use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthE
 
 /// Delegates to the wrapped application and times each delivery that gets a response.
 #[derive(Debug)]
-pub struct TimedApp {
+pub(crate) struct TimedApp {
     app: Arc<dyn App>,
     metrics: Metrics,
     speed: Speed,
@@ -24,7 +24,7 @@ pub struct TimedApp {
 impl TimedApp {
     /// Wraps `app`.
     #[must_use]
-    pub fn new(app: Arc<dyn App>, metrics: Metrics) -> Self {
+    pub(crate) fn new(app: Arc<dyn App>, metrics: Metrics) -> Self {
         Self { app, metrics, speed: Speed::default(), held: Mutex::default() }
     }
 

@@ -16,7 +16,6 @@ const MAX_PARTS: usize = 1024;
 
 /// A field of a form, or an uploaded file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FormField {
     pub name: String,
     /// The file's name.

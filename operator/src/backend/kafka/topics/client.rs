@@ -24,7 +24,7 @@ use super::{Clusters, Config, Error, NewTopic, Scan, Topic, Topics};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an "unreachable" error is cached. Calls fail fast meanwhile, so that many engines on a broken
 /// cluster do not occupy every worker.
-pub const UNREACHABLE_FOR: Duration = Duration::from_secs(2);
+pub(crate) const UNREACHABLE_FOR: Duration = Duration::from_secs(2);
 /// Timeout for a new topic to become visible and have a leader.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(10);
 /// Time limit for one scan for a settings entry.
@@ -37,7 +37,7 @@ const SCAN_RECORDS: usize = 500;
 
 /// The clients of all Kafka clusters in use, by connection.
 #[derive(Debug, Default)]
-pub struct KafkaClusters {
+pub(crate) struct KafkaClusters {
     open: Mutex<HashMap<Connection, Weak<KafkaTopics>>>,
 }
 
@@ -58,7 +58,7 @@ impl Clusters for KafkaClusters {
 
 /// Topic operations on one Kafka cluster.
 #[derive(Debug)]
-pub struct KafkaTopics {
+pub(crate) struct KafkaTopics {
     connection: Connection,
     admin: Admin,
     unreachable: Mutex<Option<(Instant, Error)>>,
@@ -71,7 +71,7 @@ impl KafkaTopics {
     ///
     /// # Errors
     /// Fails if the connection settings are invalid.
-    pub fn open(connection: Connection) -> Result<Self, Error> {
+    pub(crate) fn open(connection: Connection) -> Result<Self, Error> {
         let admin = Admin::open(&connection, REQUEST_TIMEOUT)?;
         Ok(Self { connection, admin, unreachable: Mutex::default(), groups: tokio::sync::Mutex::default() })
     }

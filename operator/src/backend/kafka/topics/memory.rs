@@ -12,7 +12,7 @@ use super::{Config, Error, NewTopic, Scan, Topic, Topics};
 
 /// A fake Kafka cluster.
 #[derive(Debug, Default)]
-pub struct MemoryTopics {
+pub(crate) struct MemoryTopics {
     state: Mutex<State>,
 }
 
@@ -44,36 +44,36 @@ impl State {
 
 impl MemoryTopics {
     /// Starts or ends a simulated outage.
-    pub fn set_unavailable(&self, unavailable: bool) {
+    pub(crate) fn set_unavailable(&self, unavailable: bool) {
         self.state.lock().unavailable = unavailable;
     }
 
     /// While set, creating a topic succeeds but its response is lost.
-    pub fn set_drops_create_responses(&self, drops_responses: bool) {
+    pub(crate) fn set_drops_create_responses(&self, drops_responses: bool) {
         self.state.lock().drops_responses = drops_responses;
     }
 
     /// Denies or allows `right` on a topic.
-    pub fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
+    pub(crate) fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
         let mut state = self.state.lock();
         let right = (name.to_owned(), right);
         _ = if forbidden { state.forbidden.insert(right) } else { state.forbidden.remove(&right) };
     }
 
     /// Makes the cluster refuse a topic setting, or accept and ignore it.
-    pub fn set_unsupported(&self, key: &str, is_refused: bool) {
+    pub(crate) fn set_unsupported(&self, key: &str, is_refused: bool) {
         self.state.lock().unsupported.insert(key.to_owned(), is_refused);
     }
 
     /// Appends a command, as an external producer would.
-    pub fn append_command(&self, name: &str) {
+    pub(crate) fn append_command(&self, name: &str) {
         if let Some((_, records)) = self.state.lock().topics.get_mut(name) {
             records.push(None);
         }
     }
 
     /// Commits an offset for `group` in `topic`. `member` is whether the group has members.
-    pub fn commit(&self, group: &str, topic: &str, member: bool) {
+    pub(crate) fn commit(&self, group: &str, topic: &str, member: bool) {
         self.state.lock().groups.insert(group.to_owned(), (topic.to_owned(), member));
     }
 

@@ -27,7 +27,7 @@ pub enum Verdict {
 
 /// Classifies the named group.
 #[must_use]
-pub fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) -> Verdict {
+pub(crate) fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) -> Verdict {
     let Some(object) = &view.object else {
         return Verdict::Refused(Problem::transient(
             "GroupMissing",

@@ -82,7 +82,12 @@ pub(crate) struct TopicSpec<'a> {
 
 /// Classifies the topic by its ID or, if the status records none, by its contents.
 #[must_use]
-pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, evidence: &Evidence<'_>) -> Verdict {
+pub(crate) fn classify(
+    engine: &EngineName,
+    kafka: &Kafka,
+    cluster: &str,
+    evidence: &Evidence<'_>,
+) -> Verdict {
     let spec = TopicSpec {
         name: &kafka.topic,
         adopt: kafka.adopt,

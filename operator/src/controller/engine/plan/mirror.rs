@@ -129,7 +129,10 @@ impl Steps {
 /// The ingest and publish sections of the sidecar configuration. They name only topics that exist, and keep
 /// their previous values while Kafka's state is unknown.
 #[must_use]
-pub fn sidecar_topics(group_topics: &GroupTopics, fetched: &Fetched) -> (Option<Ingest>, Option<Publish>) {
+pub(crate) fn sidecar_topics(
+    group_topics: &GroupTopics,
+    fetched: &Fetched,
+) -> (Option<Ingest>, Option<Publish>) {
     let observed = fetched.topics.as_ref().and_then(|response| response.as_ref().ok());
     let group = stored(fetched);
     let (ingested, published) = group.map(|group| (group.ingest, group.publish)).unwrap_or_default();

@@ -76,7 +76,7 @@ pub(crate) fn refusal_status(fetched: &Fetched, alerts: &[Alert]) -> Option<Refu
 
 /// The skipped commands, in the form that the status records.
 #[must_use]
-pub fn skipped_status(skips: &Skips) -> Vec<PlaceStatus> {
+pub(crate) fn skipped_status(skips: &Skips) -> Vec<PlaceStatus> {
     skips.skipped.iter().map(status).collect()
 }
 
@@ -133,7 +133,7 @@ fn relies_on_history(spec: &DecisionEngineSpec, class: &str) -> bool {
 
 /// Whether the command that this agent is in doubt about has been skipped.
 #[must_use]
-pub fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
+pub(crate) fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
     let heartbeat = fetched.view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
     let in_doubt = heartbeat.and_then(|heartbeat| heartbeat.incarnation.as_ref().zip(heartbeat.in_doubt));
     let genesis = fetched.group.as_ref().and_then(|group| group.begun.as_ref());

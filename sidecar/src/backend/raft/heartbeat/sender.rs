@@ -23,14 +23,14 @@ pub enum Leader {
 }
 
 /// Looks up the current leader.
-pub trait LeaderLookup: Send + Sync + fmt::Debug {
+pub(crate) trait LeaderLookup: Send + Sync + fmt::Debug {
     /// The leader as known to this member, if any.
     fn leader(&self) -> Option<Leader>;
 }
 
 /// Publishes heartbeats to the current leader.
 #[derive(Debug)]
-pub struct LeaderPublisher<L> {
+pub(crate) struct LeaderPublisher<L> {
     lookup: L,
     peers: PeerClient,
     heartbeats: HeartbeatStore,
@@ -39,7 +39,7 @@ pub struct LeaderPublisher<L> {
 impl<L: LeaderLookup> LeaderPublisher<L> {
     /// `heartbeats` is the local heartbeat store, used while this agent is the leader.
     #[must_use]
-    pub fn new(lookup: L, peers: PeerClient, heartbeats: HeartbeatStore) -> Self {
+    pub(crate) fn new(lookup: L, peers: PeerClient, heartbeats: HeartbeatStore) -> Self {
         Self { lookup, peers, heartbeats }
     }
 }

@@ -21,7 +21,7 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until the local configuration or the leader shows that this member is no longer a voter. Cancel
 /// safe.
-pub async fn wait_until_removed(node: &RaftNode) {
+pub(crate) async fn wait_until_removed(node: &RaftNode) {
     while voters(node, false).contains(&node.id()) {
         // Ask every member, because the leader may have changed since this member was removed.
         let requests = others(node).into_iter().map(|(id, member)| async move {
@@ -36,7 +36,7 @@ pub async fn wait_until_removed(node: &RaftNode) {
 }
 
 /// Returns whether `member` is still a voter, or `None` if this member cannot confirm that it is the leader.
-pub async fn is_voter(node: &RaftNode, member: MemberId) -> Option<bool> {
+pub(crate) async fn is_voter(node: &RaftNode, member: MemberId) -> Option<bool> {
     if node.leader() != Leader::Me {
         return None;
     }

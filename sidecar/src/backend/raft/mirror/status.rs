@@ -27,19 +27,19 @@ impl MirrorStatus {
     }
 
     /// Records publish progress and clears any stall. `None` means that this member stopped publishing.
-    pub fn set_published(&self, index: Option<u64>) {
+    pub(crate) fn set_published(&self, index: Option<u64>) {
         let mut state = self.0.lock();
         state.published = index;
         state.stalled = None;
     }
 
     /// Records ingest progress. `None` means that this member stopped ingesting.
-    pub fn set_ingested(&self, count: Option<u64>) {
+    pub(crate) fn set_ingested(&self, count: Option<u64>) {
         self.0.lock().taken = count;
     }
 
     /// Marks publishing as stalled until the next progress update.
-    pub fn set_stalled(&self, why: String) {
+    pub(crate) fn set_stalled(&self, why: String) {
         self.0.lock().stalled = Some(why);
     }
 }

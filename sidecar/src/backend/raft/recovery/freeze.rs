@@ -32,7 +32,7 @@ impl Freeze {
 
     /// Whether the member is frozen.
     #[must_use]
-    pub fn is_frozen(&self) -> bool {
+    pub(crate) fn is_frozen(&self) -> bool {
         self.0.frozen.load(Ordering::SeqCst)
     }
 

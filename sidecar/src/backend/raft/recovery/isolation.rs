@@ -15,7 +15,7 @@ const MIN_WAIT: Duration = Duration::from_secs(10);
 
 /// Tracks how long a member has been waiting for its first leader.
 #[derive(Clone, Copy, Debug)]
-pub struct IsolationTimer {
+pub(crate) struct IsolationTimer {
     since: Instant,
     limit: Duration,
 }
@@ -23,14 +23,14 @@ pub struct IsolationTimer {
 impl IsolationTimer {
     /// Starts the timer.
     #[must_use]
-    pub fn new(election_timeout: Duration) -> Self {
+    pub(crate) fn new(election_timeout: Duration) -> Self {
         Self { since: Instant::now(), limit: MIN_WAIT.max(election_timeout * ELECTIONS) }
     }
 
     /// Whether the member is isolated: its stored configuration includes it, the timer has expired, and no
     /// leader has sent it a commit index yet. Once a leader has, this stays `false`.
     #[must_use]
-    pub fn is_isolated(&self, node: &RaftNode) -> bool {
+    pub(crate) fn is_isolated(&self, node: &RaftNode) -> bool {
         let saw_leader = node.raft.data_metrics().borrow_watched().cluster_committed.is_some();
         let belongs = || node.metrics().membership_config.get_node(&node.id()).is_some();
         !saw_leader && self.since.elapsed() >= self.limit && !node.hold.is_frozen() && belongs()

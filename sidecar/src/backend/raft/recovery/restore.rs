@@ -19,7 +19,7 @@ const RESULT_TTL: Duration = Duration::from_secs(10);
 
 /// A request from the operator. A new request replaces the pending one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RestoreRequest {
+pub(crate) enum RestoreRequest {
     /// Identify the log on this topic.
     Find(String),
     /// Find how much of this incarnation's log is on the topic, and mark the incarnation as ended there.
@@ -33,7 +33,7 @@ type Outcome = Result<Surveyed, String>;
 
 /// The pending request and the latest results.
 #[derive(Debug, Default)]
-pub struct RestoreRequests {
+pub(crate) struct RestoreRequests {
     pending: watch::Sender<Option<RestoreRequest>>,
     surveyed: watch::Sender<Option<(Genesis, Outcome, Instant)>>,
     found: watch::Sender<Option<(String, Result<Found, String>)>>,
@@ -44,7 +44,7 @@ impl RestoreRequests {
     /// in progress.
     ///
     /// Each result is returned only once, so that a later caller gets the topic's state at that time.
-    pub async fn find(&self, topic: String, limit: Duration) -> Option<Result<Found, String>> {
+    pub(crate) async fn find(&self, topic: String, limit: Duration) -> Option<Result<Found, String>> {
         let mut found = self.found.subscribe();
         let is_done = |found: &Option<(String, Result<Found, String>)>| {
             found.as_ref().is_some_and(|(subject, _)| *subject == topic)
@@ -57,7 +57,7 @@ impl RestoreRequests {
     }
 
     /// Records the result of a [`RestoreRequest::Find`] request.
-    pub fn finish_find(&self, topic: String, outcome: Result<Found, String>) {
+    pub(crate) fn finish_find(&self, topic: String, outcome: Result<Found, String>) {
         self.clear(&RestoreRequest::Find(topic.clone()));
         self.found.send_replace(Some((topic, outcome)));
     }
@@ -66,7 +66,7 @@ impl RestoreRequests {
     ///
     /// A complete result is cached. An error or incomplete result is returned once, and the next call starts
     /// a new survey.
-    pub async fn survey(&self, genesis: Genesis, limit: Duration) -> Option<Outcome> {
+    pub(crate) async fn survey(&self, genesis: Genesis, limit: Duration) -> Option<Outcome> {
         let mut surveyed = self.surveyed.subscribe();
         let is_final = |outcome: &Outcome| outcome.as_ref().is_ok_and(|surveyed| surveyed.whole);
         let is_done = |found: &Option<(Genesis, Outcome, Instant)>| {
@@ -85,13 +85,13 @@ impl RestoreRequests {
     }
 
     /// Requests a restore, which is retried until it succeeds.
-    pub fn restore(&self, genesis: Genesis, member: Member) {
+    pub(crate) fn restore(&self, genesis: Genesis, member: Member) {
         self.submit(RestoreRequest::Restore(Box::new(genesis), member));
     }
 
     /// Returns the incarnation that is being restored, if any.
     #[must_use]
-    pub fn restoring(&self) -> Option<Incarnation> {
+    pub(crate) fn restoring(&self) -> Option<Incarnation> {
         match &*self.pending.borrow() {
             Some(RestoreRequest::Restore(genesis, _)) => Some(genesis.incarnation.clone()),
             Some(RestoreRequest::Find(_) | RestoreRequest::Survey(_)) | None => None,
@@ -100,12 +100,12 @@ impl RestoreRequests {
 
     /// Watches the pending request, for the task that carries it out.
     #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Option<RestoreRequest>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<RestoreRequest>> {
         self.pending.subscribe()
     }
 
     /// Records the result of a [`RestoreRequest::Survey`] request.
-    pub fn finish_survey(&self, genesis: Genesis, outcome: Outcome) {
+    pub(crate) fn finish_survey(&self, genesis: Genesis, outcome: Outcome) {
         self.clear(&RestoreRequest::Survey(genesis.clone()));
         self.surveyed.send_replace(Some((genesis, outcome, Instant::now())));
     }

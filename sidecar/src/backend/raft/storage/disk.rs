@@ -103,7 +103,7 @@ impl Disk {
 
     /// Returns the member's freeze state.
     #[must_use]
-    pub fn freeze_state(&self) -> &Freeze {
+    pub(crate) fn freeze_state(&self) -> &Freeze {
         &self.freeze
     }
 
@@ -177,7 +177,7 @@ impl Disk {
 
     /// Returns the staging directory in which a restored log is assembled for the next incarnation.
     #[must_use]
-    pub fn staging_dir(&self) -> PathBuf {
+    pub(crate) fn staging_dir(&self) -> PathBuf {
         self.folder.join(log_store::RESTORED)
     }
 
@@ -186,7 +186,7 @@ impl Disk {
     ///
     /// # Errors
     /// Fails if another incarnation is already scheduled or the disk cannot be written.
-    pub async fn schedule_restored(&self) -> Result<(), Error> {
+    pub(crate) async fn schedule_restored(&self) -> Result<(), Error> {
         self.schedule(RecoveryStep::Restored).await
     }
 

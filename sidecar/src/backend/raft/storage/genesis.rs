@@ -34,7 +34,7 @@ impl Genesis {
 
     /// Converts to the operator's representation. Returns `None` with static membership.
     #[must_use]
-    pub fn to_wire(&self) -> Option<group::Genesis> {
+    pub(crate) fn to_wire(&self) -> Option<group::Genesis> {
         let Self { incarnation, base, first, durability, ancestors } = self.clone();
         Some(group::Genesis { incarnation, base, first: first?, durability, ancestors })
     }

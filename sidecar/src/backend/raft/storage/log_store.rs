@@ -51,7 +51,8 @@ pub use error::Error;
 pub(crate) use error::damage_in;
 use schema::row;
 pub(crate) use schema::{decode as decode_entry, encode as encode_entry};
-pub use seed::{OfflineStore, RESTORED, clear_restored, renew, restore};
+pub use seed::{OfflineStore, renew, restore};
+pub(crate) use seed::{RESTORED, clear_restored};
 use shared::Shared;
 use startup::Opened;
 use sync_times::SyncTimes;
@@ -286,14 +287,14 @@ impl Store {
 
     /// Whether readers wait for entries to be published, in which case plain records must be tracked too.
     #[must_use]
-    pub fn requires_publishing(&self) -> bool {
+    pub(crate) fn requires_publishing(&self) -> bool {
         self.shared.state().unpublished.is_some()
     }
 
     /// Returns the number of applied entries not known to be published. Always 0 unless durability is
     /// `Published`.
     #[must_use]
-    pub fn unpublished(&self) -> usize {
+    pub(crate) fn unpublished(&self) -> usize {
         self.shared.state().unpublished.as_ref().map_or(0, VecDeque::len)
     }
 
@@ -318,7 +319,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the disk is unreadable or corrupt.
-    pub async fn membership_at(&self, at: LogId) -> Result<Option<StoredMembership>, Error> {
+    pub(crate) async fn membership_at(&self, at: LogId) -> Result<Option<StoredMembership>, Error> {
         let (_, newest) = self.applied();
         if *newest.log_id() <= Some(at) {
             return Ok(Some(newest));
@@ -345,7 +346,7 @@ impl Store {
 
     /// Returns how long the current disk write has been running, or `None` if the writer is idle.
     #[must_use]
-    pub fn writing_for(&self) -> Option<Duration> {
+    pub(crate) fn writing_for(&self) -> Option<Duration> {
         self.shared.state().writing.map(|since| since.elapsed())
     }
 

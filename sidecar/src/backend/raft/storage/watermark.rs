@@ -12,7 +12,8 @@ use decree_wire::heartbeat::{Trouble, reason};
 use crate::util::space::{RESERVE, RESERVE_DIVISOR, cache_near};
 use crate::util::task::spawn_blocking;
 
-pub use crate::util::space::{Space, VolumeLimit};
+pub(crate) use crate::util::space::Space;
+pub use crate::util::space::VolumeLimit;
 
 /// Reported free space is rounded down to steps, because each change to the message causes a status write.
 const STEPS: u64 = 64;
@@ -62,7 +63,7 @@ impl DiskMonitor {
     }
 
     /// Takes a measurement. Blocks the calling thread.
-    pub fn measure(&self) {
+    pub(crate) fn measure(&self) {
         let cached = || cache_near(&self.folder).map_or(0, |cache| cache.bytes());
         // The cache may be deleted during the query.
         let before = cached();
@@ -96,7 +97,7 @@ impl DiskMonitor {
     ///
     /// # Errors
     /// Returns a user-facing explanation if there is not.
-    pub fn for_proposals(&self) -> Result<(), String> {
+    pub(crate) fn for_proposals(&self) -> Result<(), String> {
         self.check(RESERVE, RESERVE_DIVISOR, "New entries")
     }
 
@@ -105,7 +106,7 @@ impl DiskMonitor {
     ///
     /// # Errors
     /// Returns a user-facing explanation if there is not.
-    pub fn for_entries(&self) -> Result<(), String> {
+    pub(crate) fn for_entries(&self) -> Result<(), String> {
         self.check(RESERVE / 2, RESERVE_DIVISOR * 2, "Entries from the leader")
     }
 

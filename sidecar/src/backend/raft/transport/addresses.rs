@@ -44,12 +44,12 @@ impl fmt::Debug for AddressBook {
 
 impl AddressBook {
     /// Sets the function that looks up a member in the latest configuration.
-    pub fn set_lookup(&self, lookup: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) {
+    pub(crate) fn set_lookup(&self, lookup: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) {
         let _ = self.0.lookup.set(Box::new(lookup));
     }
 
     /// Sets address overrides. Members that are not in the configuration get none.
-    pub fn set_overrides(&self, addresses: BTreeMap<MemberId, Member>) {
+    pub(crate) fn set_overrides(&self, addresses: BTreeMap<MemberId, Member>) {
         let mut unconfigured = BTreeMap::new();
         for (id, address) in addresses {
             if let Some(instead_of) = self.configured(id) {
@@ -95,7 +95,7 @@ impl AddressBook {
 
 /// A transport wrapper that resolves current addresses and sends nothing while the member is frozen.
 #[derive(Debug)]
-pub struct ResolvingTransport {
+pub(crate) struct ResolvingTransport {
     /// The underlying transport.
     pub ask: Arc<dyn RaftTransport>,
     /// The address book.

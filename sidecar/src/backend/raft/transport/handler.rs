@@ -18,7 +18,7 @@ const MAX_RECORDS: usize = 4096;
 
 /// The local member's RPC handler.
 #[derive(Clone, Debug)]
-pub struct RpcHandler {
+pub(crate) struct RpcHandler {
     node: Arc<RaftNode>,
     sequencer: Arc<Sequencer>,
     head: Option<read_index::Handle>,
@@ -28,7 +28,7 @@ pub struct RpcHandler {
 impl RpcHandler {
     /// Creates the handler.
     #[must_use]
-    pub fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> Self {
+    pub(crate) fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> Self {
         Self { node, sequencer, head: None, fence: Arc::default() }
     }
 
@@ -45,7 +45,7 @@ impl RpcHandler {
     ///
     /// # Errors
     /// Fails if the RPC is for another incarnation or member, or if this member cannot serve it.
-    pub async fn handle(&self, envelope: RpcEnvelope) -> Result<RpcResponse, Error> {
+    pub(crate) async fn handle(&self, envelope: RpcEnvelope) -> Result<RpcResponse, Error> {
         let RpcEnvelope { incarnation, from, to, question: request } = envelope;
         let current = &self.node.genesis.incarnation;
         let id = self.node.id();

@@ -20,7 +20,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the write fails.
-    pub async fn set_snapshot(&self, meta: SnapshotMeta) -> Result<(), Error> {
+    pub(crate) async fn set_snapshot(&self, meta: SnapshotMeta) -> Result<(), Error> {
         self.save_snapshot(meta, Prefix::default()).await
     }
 

@@ -30,7 +30,7 @@ use crate::backend::raft::types::{
 };
 
 /// The directory in which a restored store is staged until [`restore`] installs it.
-pub const RESTORED: &str = "log.restored";
+pub(crate) const RESTORED: &str = "log.restored";
 
 /// A store opened offline, without Raft running. It holds the store's lock.
 pub struct OfflineStore {
@@ -269,7 +269,7 @@ pub fn renew(folder: &Path, genesis: &Genesis, new_id: impl FnOnce() -> MemberId
 ///
 /// # Errors
 /// Fails if it cannot be deleted.
-pub fn clear_restored(folder: &Path) -> Result<(), Error> {
+pub(crate) fn clear_restored(folder: &Path) -> Result<(), Error> {
     schema::clear(&folder.join(RESTORED)).map_err(Error::io("restore"))
 }
 
