@@ -24,6 +24,7 @@ pub mod local_api;
 pub mod overload;
 pub mod proxy;
 mod pulsar;
+mod rule;
 pub mod skips;
 pub mod snapshots;
 pub mod streams;
@@ -40,6 +41,7 @@ use local_api::LocalApi;
 use overload::Overload;
 use proxy::Proxy;
 pub use pulsar::Pulsar;
+pub use rule::Rule;
 use skips::{Skips, UnaffectedClasses};
 use snapshots::S3;
 use streams::StreamLimits;
@@ -365,16 +367,6 @@ pub enum Mode {
         /// Begins with `/`.
         path: String,
     },
-}
-
-/// Selects requests that become commands.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Rule {
-    /// HTTP methods, in upper case.
-    pub methods: Vec<String>,
-    /// Path prefix, matched at a segment boundary. It may have [wildcards](crate::pattern).
-    pub path_prefix: String,
 }
 
 /// Read consistency for proxied requests.

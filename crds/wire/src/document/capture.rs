@@ -3,10 +3,10 @@
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
 
-use super::Rule;
 use super::enrich::{self, Enrichment};
 use super::features::ValidationErrors;
 use super::jwt::Jwt;
+use super::rule::Rule;
 use crate::attributes::{HTTP_PREFIX, header, name};
 use crate::digest_ignore::is_pointer;
 
