@@ -290,7 +290,7 @@ fn a_seed_replays_exactly() {
         .chain(SUBSCRIPTION_SEEDS.take(2))
         .chain(COMBINED_SEEDS.take(1))
         .chain(SHARING_SEEDS.take(2))
-        .chain(LATE_SEEDS.take(2))
+        .chain(OLD_LEVEL_SEEDS.take(2))
         .chain(STREAM_SEEDS.take(2))
         .chain(FAILED_WRITE_SEEDS.take(1))
     {
