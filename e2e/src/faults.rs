@@ -74,11 +74,6 @@ impl TestCluster {
         (1..=NODES).try_for_each(|node| node::restart_kubelet(self, node))
     }
 
-    /// Cuts a broker off from its peers and from clients.
-    pub(crate) fn cut_broker(&self, broker: usize) -> Result<()> {
-        network::set_link(self, &checked_broker(self, broker)?, false)
-    }
-
     pub fn heal_broker(&self, broker: usize) -> Result<()> {
         network::set_link(self, &checked_broker(self, broker)?, true)
     }

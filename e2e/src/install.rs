@@ -203,15 +203,6 @@ pub fn wait_for_rollout(cluster: &TestCluster) -> Result<()> {
     )
 }
 
-/// Builds, loads and installs only the operator, with the release image profile.
-pub(crate) fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    build_release(cluster, &["decree-operator"], progress)?;
-    progress.step("loading the operator image onto the nodes", None, || {
-        images::load(cluster, &operator_image(cluster, RELEASE_PROFILE)?)
-    })?;
-    helm_of(cluster, RELEASE_PROFILE, &[], progress)
-}
-
 /// Replaces the installation with a release, which [`Parts::ensure_released`] builds.
 pub fn released(cluster: &TestCluster, release: Release, progress: &Progress) -> Result<()> {
     let directory = cluster.parts.released(release);

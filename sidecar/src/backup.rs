@@ -32,6 +32,6 @@ pub use format::summary::{SnapshotSummary, Summary};
 pub(crate) use format::verify::{copy_record, decompress};
 pub use format::verify::{inspect, verify};
 pub use offline::agents::{AgentDirs, export_from_agents};
-pub use offline::bucket::{BucketAccess, export_from_bucket, export_from_bucket_with};
+pub use offline::bucket::{BucketAccess, export_from_bucket};
 pub use seed::{seed_from_files, seed_from_requests, seed_from_state};
 pub use statuses::RecordedStatuses;

@@ -89,12 +89,13 @@ fn request_for(pod: &Pod, with_release: bool) -> Option<Resync> {
         return None;
     }
     let sidecar = pod.sidecar.as_ref()?;
-    let mut request = Resync::default();
-    request.pod = pod.name().into();
-    request.uid = pod.name().into();
-    request.instance = sidecar.instance_tag()?;
-    request.activation = sidecar.activation()?;
-    request.with_release = with_release;
+    let request = Resync {
+        pod: pod.name().into(),
+        uid: pod.name().into(),
+        instance: sidecar.instance_tag()?,
+        activation: sidecar.activation()?,
+        with_release,
+    };
     Some(request)
 }
 

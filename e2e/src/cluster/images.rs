@@ -128,11 +128,6 @@ impl Image {
         self
     }
 
-    pub(crate) fn with_user(mut self, user: &str) -> Self {
-        user.clone_into(&mut self.user);
-        self
-    }
-
     pub fn with_environment(mut self, name: &str, value: &str) -> Self {
         self.environment.push(format!("{name}={value}"));
         self

@@ -29,7 +29,9 @@ pub(crate) fn between_siblings(edges: &Edges, depth: usize) -> Edges {
     };
     let mut merged = Edges::new();
     // Unit tests in a file of their own may import anything, like those in an inline module.
-    for (from, targets) in edges.iter().filter(|(from, _)| !from.split("::").any(|name| name == "tests")) {
+    for (from, targets) in
+        edges.iter().filter(|(from, _)| !from.split("::").any(|name| name.ends_with("tests")))
+    {
         let Some((from, parent)) = ancestor(from) else { continue };
         let siblings = targets
             .iter()

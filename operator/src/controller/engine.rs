@@ -139,7 +139,7 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
             let rollouts = rollout::plan(&engine, &fetched, &workloads);
             let plan = plan::plan_with_rollouts(&engine, &fetched, &rollouts);
             let mut applied = apply::apply(&engine, &plan, &fetched, context).await;
-            remediation = remediate::with_workloads(&engine, &fetched, &workloads, context).await;
+            remediation = remediate::remediate(&engine, &fetched, &workloads, context).await;
             applied.problems.append(&mut remediation.problems);
             quotas = broker_quotas::reconcile(&engine, &fetched, context);
             (plan, applied, Some(rollouts))

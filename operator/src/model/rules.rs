@@ -37,13 +37,14 @@ pub(super) fn capture_settings(agent: &Agent) -> CaptureSettings {
 fn jwt(agent: &Agent) -> Option<Jwt> {
     let authorize = agent.replicate.as_ref()?.authorize.as_ref()?;
     let source = authorize.jwt.clone()?;
-    let mut jwt = Jwt::default();
-    jwt.audiences = source.audiences;
-    jwt.subjects = source.subjects;
-    jwt.issuer = source.issuer;
-    jwt.jwks_url = source.jwks_url;
-    jwt.subject_header = source.subject_header;
-    jwt.tls = authorize.tls.as_ref().map(|tls| Server::Authorize(&agent.class).tls_files(tls));
+    let jwt = Jwt {
+        audiences: source.audiences,
+        subjects: source.subjects,
+        issuer: source.issuer,
+        jwks_url: source.jwks_url,
+        subject_header: source.subject_header,
+        tls: authorize.tls.as_ref().map(|tls| Server::Authorize(&agent.class).tls_files(tls)),
+    };
     Some(jwt)
 }
 
@@ -73,10 +74,9 @@ fn exception(source: &agents::Exception) -> Exception {
 fn enrichment(source: &enrich::Enrichment) -> Enrichment {
     let mut enrichment = Enrichment::default();
     enrichment.into.clone_from(&source.into);
-    enrichment.generate = source.generate.and_then(|generate| match generate {
-        enrich::Generate::Uuid => Some(Generate::Uuid),
-        enrich::Generate::Time => Some(Generate::Time),
-        _ => None,
+    enrichment.generate = source.generate.map(|generate| match generate {
+        enrich::Generate::Uuid => Generate::Uuid,
+        enrich::Generate::Time => Generate::Time,
     });
     enrichment.upstream.clone_from(&source.upstream);
     enrichment.path.clone_from(&source.path);

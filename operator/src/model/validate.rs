@@ -93,10 +93,12 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         &mut errors,
     );
     subscriptions::add(spec, &mut classes, &mut errors);
-    let mut shared = EngineSettings::default();
-    shared.schedules = schedules::schedules(spec, &mut errors);
-    shared.read_only = spec.read_only;
-    shared.imports = spec.import.is_some();
+    let shared = EngineSettings {
+        schedules: schedules::schedules(spec, &mut errors),
+        read_only: spec.read_only,
+        imports: spec.import.is_some(),
+        ..EngineSettings::default()
+    };
     shared.encode(classes.iter_mut().map(|class| &mut class.settings));
     let heartbeat = Duration::from(spec.failure_detection.heartbeat);
     errors.require(

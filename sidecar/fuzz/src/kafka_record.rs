@@ -63,9 +63,8 @@ fn check(input: &[u8]) -> bool {
 /// Here the input is only the value.
 fn check_subscription(input: &[u8]) -> bool {
     let mut settings = samples::settings();
-    let mut subscription = Subscription::default();
-    subscription.class = Some("other".into());
-    subscription.path = Some("/events".into());
+    let subscription =
+        Subscription { class: Some("other".into()), path: Some("/events".into()), ..Subscription::default() };
     settings
         .classes
         .entry("app".into())

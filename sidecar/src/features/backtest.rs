@@ -90,13 +90,11 @@ impl Observer for OutcomeFile {
 }
 
 fn write_whole(outcomes: &Path, outcome: Option<&Outcome>) -> io::Result<()> {
-    let whole = outcome.map(|outcome| {
-        let mut whole = WholeOutcome::default();
-        whole.status = outcome.status;
-        whole.body = outcome.body.to_vec();
-        whole.headers = outcome.headers.iter().map(|(name, value)| (name.clone(), value.to_vec())).collect();
-        whole.omitted_bytes = outcome.omitted.map(|omitted| omitted.bytes);
-        whole
+    let whole = outcome.map(|outcome| WholeOutcome {
+        status: outcome.status,
+        body: outcome.body.to_vec(),
+        headers: outcome.headers.iter().map(|(name, value)| (name.clone(), value.to_vec())).collect(),
+        omitted_bytes: outcome.omitted.map(|omitted| omitted.bytes),
     });
     let temporary = outcomes.with_extension("new");
     fs::write(&temporary, serde_json::to_vec(&whole)?)?;

@@ -117,11 +117,6 @@ impl Metrics {
         &self.queue
     }
 
-    /// Records a peer that was rejected, on an inbound or an outbound connection.
-    pub(crate) fn peer_refused(&self, reason: &'static str) {
-        self.peer_refusals.get_or_create(&[("reason", reason)]).inc();
-    }
-
     /// The Raft member's metrics.
     #[must_use]
     pub fn raft(&self) -> &MemberMetrics {

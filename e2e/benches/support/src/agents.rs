@@ -155,14 +155,6 @@ impl<'a> Agents<'a> {
         self.wait_for_voters().map(|()| took)
     }
 
-    /// Kills agent `n`'s application with SIGKILL, and starts an empty one.
-    pub(crate) fn restart_application(&mut self, n: usize) -> Result<()> {
-        let agent = &mut self.all[n];
-        agent.processes.truncate(1);
-        agent.processes.push(Process(opa_command(&self.programs.opa, agent.ports[4]).spawn()?));
-        Ok(())
-    }
-
     fn wait_for_voters(&self) -> Result<()> {
         let is_settled = |status: &Value| {
             let members = status["group"]["members"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -66,9 +66,8 @@ async fn produce(
     scratch: &Path,
     out: PipeWriter,
 ) -> Result<()> {
-    let mut request = backup::Request::default();
-    request.until = options.until;
-    request.since = options.since;
+    let mut request =
+        backup::Request { until: options.until, since: options.since, ..backup::Request::default() };
     match source {
         Source::Engine(name) => {
             let engine = Box::pin(cluster::Engine::find(target, &name)).await?;
@@ -82,7 +81,7 @@ async fn produce(
                 Provider::S3 => aws::configure(&mut s3)?,
                 _ => backup::BucketAccess::default(),
             };
-            Ok(Box::pin(backup::export_from_bucket_with(&s3, access, &engine, request, scratch, out)).await?)
+            Ok(Box::pin(backup::export_from_bucket(&s3, access, &engine, request, scratch, out)).await?)
         }
         Source::StateDir(root) => Box::pin(state_dir::export(&root, request, scratch, out)).await,
         Source::Seed(seed) => {

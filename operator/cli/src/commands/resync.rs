@@ -131,9 +131,7 @@ fn request(pod: &str, status: &Status, with_release: bool) -> Result<Resync> {
     if let Some(obstacle) = &status.resync_obstacle {
         bail!("{pod} {obstacle}. Choose another pod, or run `decree reason ResyncRefused` for advice.");
     }
-    let mut request = Resync::default();
-    request.pod = pod.to_owned();
-    request.uid.clone_from(&status.uid);
+    let mut request = Resync { pod: pod.to_owned(), uid: status.uid.clone(), ..Resync::default() };
     request.instance = status
         .instance
         .with_context(|| format!("the application in {pod} is not running. Choose another pod."))?;

@@ -426,10 +426,11 @@ fn parse_exception(text: &str) -> Result<Exception, &'static str> {
     const EXPECTED: &str =
         "expected a JSON pointer or a header's name, and values: '/method=tools/list,ping'";
     let (field, values) = text.split_once('=').ok_or(EXPECTED)?;
-    let mut exception = Exception::default();
-    exception.values = values.split(',').map(|value| value.trim().to_owned()).collect();
-    exception.json = parse_pointer(field).ok();
-    exception.header = parse_header(field).ok();
+    let exception = Exception {
+        values: values.split(',').map(|value| value.trim().to_owned()).collect(),
+        json: parse_pointer(field).ok(),
+        header: parse_header(field).ok(),
+    };
     let has_field = exception.json.is_some() || exception.header.is_some();
     (has_field && !exception.values.contains(&String::new())).then_some(exception).ok_or(EXPECTED)
 }

@@ -2,7 +2,8 @@
 
 pub mod client;
 pub mod conformance;
-pub mod memory;
+#[cfg(test)]
+pub(crate) mod memory;
 
 use std::fmt;
 use std::sync::Arc;

@@ -60,13 +60,9 @@ pub(crate) struct RemediationResult {
     pub attempts: Option<Vec<AttemptsStatus>>,
 }
 
-/// Runs one remediation pass. It evicts at most one pod, and the next pass starts from fresh state.
-pub(crate) async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) -> RemediationResult {
-    Box::pin(with_workloads(engine, fetched, &Workloads::default(), context)).await
-}
-
-/// Like [`remediate`], and also evicts the pods that block a rollout of these workloads.
-pub(super) async fn with_workloads(
+/// Runs one remediation pass, which also considers the pods that block a rollout of `workloads`. It evicts at most one
+/// pod, and the next pass starts from fresh state.
+pub(super) async fn remediate(
     engine: &Engine,
     fetched: &Fetched,
     workloads: &Workloads,

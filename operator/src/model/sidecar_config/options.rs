@@ -116,11 +116,13 @@ pub fn await_first_pods(spec: &DecisionEngineSpec, settings: &mut Settings) {
 
 fn webhook(object: &DecisionEngine, subscription: &Subscription) -> Option<(String, Webhook)> {
     let Subscription { name, to, .. } = subscription;
-    let mut webhook = Webhook::default();
-    webhook.upstream = to.upstream.clone()?;
-    webhook.path = to.path.clone().unwrap_or_default();
-    webhook.paused = subscriptions::is_paused(&object.spec, subscription);
-    webhook.structured = to.content_mode == Some(ContentMode::Structured);
+    let mut webhook = Webhook {
+        upstream: to.upstream.clone()?,
+        path: to.path.clone().unwrap_or_default(),
+        paused: subscriptions::is_paused(&object.spec, subscription),
+        structured: to.content_mode == Some(ContentMode::Structured),
+        ..Webhook::default()
+    };
     if let Some(Ok((subscription, request))) = subscriptions::request(object)
         && subscription == name
     {
@@ -131,8 +133,7 @@ fn webhook(object: &DecisionEngine, subscription: &Subscription) -> Option<(Stri
 }
 
 pub(crate) fn egress(upstream: &Upstream) -> Egress {
-    let mut egress = Egress::default();
-    egress.use_proxy = upstream.use_proxy;
+    let mut egress = Egress { use_proxy: upstream.use_proxy, ..Egress::default() };
     if let Some(spec) = &upstream.sigv4 {
         let sigv4 = egress.sigv4.insert(Default::default());
         sigv4.service = spec.service.clone();

@@ -212,9 +212,11 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
         digest: rule.digest.map(digest),
         final_statuses: statuses(&rule.final_statuses),
     };
-    let mut extensions = ClassExtensions::default();
-    extensions.starts_now = agent.starts_now();
-    extensions.handover = agent.handover().is_some();
+    let mut extensions = ClassExtensions {
+        starts_now: agent.starts_now(),
+        handover: agent.handover().is_some(),
+        ..ClassExtensions::default()
+    };
     extensions.state_ignore.clone_from(&agent.app.state_check_ignore);
     if rules.iter().any(|rule| !rule.digest_ignore.is_empty()) {
         extensions.digest_ignore = rules.iter().map(|rule| rule.digest_ignore.clone()).collect();
@@ -275,9 +277,11 @@ fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
         matches!(generator, None | Some(2 | 4..=7)),
         format!("spec.agents[{}].app.deterministic.generator must be 2, 4, 5, 6 or 7", agent.class),
     );
-    let mut hook = HookSettings::default();
-    hook.detached = spec.detached.iter().map(request_rule).collect();
-    hook.generator = generator.map_or(DEFAULT_GENERATOR, i32::unsigned_abs);
+    let hook = HookSettings {
+        detached: spec.detached.iter().map(request_rule).collect(),
+        generator: generator.map_or(DEFAULT_GENERATOR, i32::unsigned_abs),
+        ..HookSettings::default()
+    };
     Some(hook)
 }
 

@@ -33,8 +33,10 @@ pub(super) fn add(spec: &DecisionEngineSpec, classes: &mut [Class], errors: &mut
 }
 
 fn settings(Subscription { from, to, max_backlog, .. }: &Subscription) -> wire::Subscription {
-    let mut settings = wire::Subscription::default();
-    settings.methods = from.methods.iter().map(|method| method.to_ascii_uppercase()).collect();
+    let mut settings = wire::Subscription {
+        methods: from.methods.iter().map(|method| method.to_ascii_uppercase()).collect(),
+        ..wire::Subscription::default()
+    };
     settings.path_prefix.clone_from(&from.path_prefix);
     settings.any_spelling = from.path_prefix.is_some();
     // A malformed status becomes 0, which validation rejects.

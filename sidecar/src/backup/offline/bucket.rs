@@ -32,26 +32,12 @@ pub struct BucketAccess {
 
 /// Exports an engine on the Raft backend from its bucket alone, up to the last upload of its log.
 ///
-/// The credentials come from the provider's variables, such as `AWS_*`, and need only read access. Temporary files go
+/// Without a key, the credentials come from variables such as `AWS_*`. They need only read access. Temporary files go
 /// to `scratch`.
 ///
 /// # Errors
 /// Fails if the bucket is unavailable, or lacks the history that `request` asks for.
 pub async fn export_from_bucket(
-    s3: &S3,
-    engine: &EngineName,
-    request: Request,
-    scratch: &Path,
-    out: impl Write + Send + 'static,
-) -> Result<(), Error> {
-    Box::pin(export_from_bucket_with(s3, BucketAccess::default(), engine, request, scratch, out)).await
-}
-
-/// Like [`export_from_bucket`], with other credentials or CAs.
-///
-/// # Errors
-/// Fails if the bucket is unavailable, or lacks the history that `request` asks for.
-pub async fn export_from_bucket_with(
     s3: &S3,
     BucketAccess { key, ca }: BucketAccess,
     engine: &EngineName,

@@ -46,9 +46,8 @@ impl Engine {
 
     /// Pauses for a resync, and stores its snapshot. Release 0.4.0 did not store it as an origin.
     async fn save_resync(&mut self, stores_origin: bool) -> Position {
-        let mut resync = Resync::default();
-        resync.pod = "pod".into();
-        resync.activation = self.revisions.active.number;
+        let resync =
+            Resync { pod: "pod".into(), activation: self.revisions.active.number, ..Resync::default() };
         let begin = self.pause(Request { resync: Some(resync), stores_origin, ..Request::default() }).await;
         self.store_snapshot(begin, stores_origin.then_some(begin)).await;
         begin

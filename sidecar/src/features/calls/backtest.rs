@@ -46,9 +46,8 @@ mod tests {
     #[test]
     fn parallel_calls_stay_within_the_limit() {
         let directory = tempfile::tempdir().unwrap();
-        let mut settings = LiveCalls::default();
-        settings.limit = 100;
-        settings.counter = directory.path().join("calls");
+        let settings =
+            LiveCalls { limit: 100, counter: directory.path().join("calls"), ..LiveCalls::default() };
         let budget = CallBudget::new(settings);
         let call = || (0..50).map(|_| budget.take()).filter(Result::is_ok).count();
         let made = std::thread::scope(|scope| {

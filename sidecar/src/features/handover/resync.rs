@@ -124,11 +124,9 @@ fn own_request(view: &View) -> Option<&Resync> {
 fn refusal(view: &View, instance: Option<u32>, obstacle: Option<String>) -> Option<ResyncFailure> {
     let request = own_request(view)?;
     let obstacle = obstacle.map(|obstacle| format!("pod {} {obstacle}", request.pod));
-    let mut refusal = ResyncFailure::default();
-    refusal.why =
+    let why =
         why_not_chosen(view, request, instance).or(obstacle).or(view.resync.attempt.abandoned.clone())?;
-    refusal.request = request.clone();
-    Some(refusal)
+    Some(ResyncFailure { why, request: request.clone(), ..ResyncFailure::default() })
 }
 
 /// The offer that this agent should make now. A release brings its own empty agent.

@@ -488,21 +488,21 @@ impl View {
 
     pub(super) fn report(&self) -> RolloutReport {
         let Revisions { changed, active, open, failure, resynced, .. } = self.revisions.clone();
-        let mut report = RolloutReport::default();
-        report.revision = self.own.revision.clone();
-        report.role = self.role();
-        report.prepared = self.is_prepared;
-        report.changed = changed;
-        report.active = active;
-        report.failure = failure;
-        report.chosen = self.open_resync().map(|resync| resync.pod.clone());
-        report.resynced = resynced;
-        report.resync_failure = self
-            .requested_resync()
-            .and_then(|request| self.resync.attempt.refusal.as_ref().or(self.failure_of(request)))
-            .cloned();
-        report.step = open.as_ref().map(OpenHandover::step);
-        report.incoming = open.and_then(|open| open.request.revision);
-        report
+        RolloutReport {
+            revision: self.own.revision.clone(),
+            role: self.role(),
+            prepared: self.is_prepared,
+            changed,
+            active,
+            failure,
+            chosen: self.open_resync().map(|resync| resync.pod.clone()),
+            resynced,
+            resync_failure: self
+                .requested_resync()
+                .and_then(|request| self.resync.attempt.refusal.as_ref().or(self.failure_of(request)))
+                .cloned(),
+            step: open.as_ref().map(OpenHandover::step),
+            incoming: open.and_then(|open| open.request.revision),
+        }
     }
 }

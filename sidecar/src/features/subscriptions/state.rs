@@ -230,15 +230,17 @@ impl State {
     }
 
     fn report(&self, name: &str, active: &ActiveSubscription) -> SubscriptionReport {
-        let mut report = SubscriptionReport::default();
-        report.name = name.to_owned();
-        report.events = active.events;
-        report.last_command = active.last_command;
-        report.backlog = active.backlog();
-        report.full = active.is_full();
-        report.last_refusal = active.last_refusal;
-        report.drained = self.pending.is_drained(name, active.cursor);
-        report.sender = self.quorum.is_sender();
+        let mut report = SubscriptionReport {
+            name: name.to_owned(),
+            events: active.events,
+            last_command: active.last_command,
+            backlog: active.backlog(),
+            full: active.is_full(),
+            last_refusal: active.last_refusal,
+            drained: self.pending.is_drained(name, active.cursor),
+            sender: self.quorum.is_sender(),
+            ..SubscriptionReport::default()
+        };
         if let Some(controls) = &active.controls {
             report.resent = controls.resent();
             report.last_refusal = controls.last_refusal();

@@ -76,11 +76,12 @@ impl Controls {
     pub(crate) fn last_refusal(&self) -> Option<Refusal> {
         let Listed { event, time, .. } =
             self.refused.listed.iter().rfind(|listed| listed.event.reason != Reason::Skipped)?;
-        let mut refusal = Refusal::default();
-        refusal.cause = event.cause;
-        refusal.status = event.reason.status();
-        refusal.time = *time;
-        refusal.event = Some(event.number);
+        let refusal = Refusal {
+            cause: event.cause,
+            status: event.reason.status(),
+            time: *time,
+            event: Some(event.number),
+        };
         Some(refusal)
     }
 
@@ -149,7 +150,6 @@ impl Controls {
             (Action::Skip(_), None) => Err("no event is waiting".into()),
             (Action::Resend(numbers), _) => self.select(numbers).map(drop),
             (Action::Resume, _) => Ok(()),
-            _ => Err("this sidecar does not know the action".into()),
         }
     }
 

@@ -38,8 +38,7 @@ pub(super) struct StatusSearch {
 
 impl StatusSearch {
     pub(super) fn new(command: Position, held_at: Option<i64>, class: &str) -> Self {
-        let mut facts = SkipFacts::default();
-        facts.command = Some(command);
+        let facts = SkipFacts { command: Some(command), ..SkipFacts::default() };
         Self {
             target: (command, held_at),
             facts,

@@ -31,7 +31,6 @@ pub(super) fn build(
         Provider::S3 => s3(settings, bucket.region.as_deref()),
         Provider::Azure => azure(settings),
         Provider::Gcs => gcs(settings),
-        other => Err(Error::Failed(format!("this sidecar has no client for {other:?}"))),
     }
 }
 

@@ -131,15 +131,13 @@ impl Suite<'_> {
     }
 
     fn export(&self, bucket: &S3) -> Result<Vec<u8>, backup::Error> {
-        let mut access = BucketAccess::default();
-        access.key = self.key.clone();
-        access.ca = self.server.ca.clone();
+        let access = BucketAccess { key: self.key.clone(), ca: self.server.ca.clone() };
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("export");
         let out = File::create(&path).unwrap();
         let engine = member::settings().engine;
         let request = backup::Request::default();
-        let export = backup::export_from_bucket_with(bucket, access, &engine, request, folder.path(), out);
+        let export = backup::export_from_bucket(bucket, access, &engine, request, folder.path(), out);
         tokio::runtime::Runtime::new().unwrap().block_on(export)?;
         Ok(fs::read(path).unwrap())
     }

@@ -159,11 +159,19 @@ async fn child_export() {
     let engine = member::settings().engine;
     let request = history(Some(Point::Position(last)));
     let other = EngineName { name: "other".into(), ..engine.clone() };
-    let refused = backup::export_from_bucket(&s3, &other, request.clone(), &folder, std::io::sink()).await;
+    let refused = backup::export_from_bucket(
+        &s3,
+        Default::default(),
+        &other,
+        request.clone(),
+        &folder,
+        std::io::sink(),
+    )
+    .await;
     assert!(
         matches!(&refused, Err(Error::Refused(why)) if why.contains("has no log archive")),
         "{refused:?}"
     );
     let out = File::create(folder.join("export")).unwrap();
-    backup::export_from_bucket(&s3, &engine, request, &folder, out).await.unwrap();
+    backup::export_from_bucket(&s3, Default::default(), &engine, request, &folder, out).await.unwrap();
 }

@@ -19,10 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Asks for all of the history up to `until`.
 pub(crate) fn history(until: Option<Point>) -> Request {
-    let mut request = Request::default();
-    request.since = Some(Point::Position(Position(0)));
-    request.until = until;
-    request
+    Request { since: Some(Point::Position(Position(0))), until, ..Request::default() }
 }
 
 /// Sends a request with a binary body, and returns the response's status and body.

@@ -25,8 +25,7 @@ pub(super) fn configure(s3: &mut S3) -> Result<BucketAccess> {
     let endpoint = variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]);
     s3.endpoint =
         s3.endpoint.take().or(endpoint).or(profile.get("s3.endpoint_url")).or(profile.get("endpoint_url"));
-    let mut access = BucketAccess::default();
-    access.key = access_key(&profile)?;
+    let mut access = BucketAccess { key: access_key(&profile)?, ..BucketAccess::default() };
     if let Some(path) = variable(&["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle")) {
         let failed = || format!("cannot use {path}, which AWS_CA_BUNDLE or the profile's ca_bundle names");
         access.ca = Some(read_ca(&path).with_context(failed)?);

@@ -96,12 +96,10 @@ impl Subject {
             agent.reorders.set(reorders);
         }
         let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
-        let live_calls = (!options.fields.upstream.is_empty()).then(|| {
-            let mut live = LiveCalls::default();
-            live.upstreams = options.fields.upstream.iter().map(|flag| flag.name.clone()).collect();
-            live.limit = backtest.max_calls;
-            live.counter = options.state_dir.join("calls");
-            live
+        let live_calls = (!options.fields.upstream.is_empty()).then(|| LiveCalls {
+            upstreams: options.fields.upstream.iter().map(|flag| flag.name.clone()).collect(),
+            limit: backtest.max_calls,
+            counter: options.state_dir.join("calls"),
         });
         configuration.set_backtest(&outcome_file, &backtest.key, live_calls.clone(), backtest.whole_outcome);
         configuration.install(&agents)?;

@@ -338,8 +338,7 @@ mod tests {
     #[test]
     fn paced_intervals_are_shown_until_the_configured_ones_apply_again() {
         let messages = |check_ms| {
-            let mut intervals = decree_wire::pacing::Paced::default();
-            intervals.check_ms = check_ms;
+            let intervals = decree_wire::pacing::Paced { check_ms, ..decree_wire::pacing::Paced::default() };
             let (uid, mut reporting) = agent("a", Liveness::Live, 9, 0);
             reporting.heartbeat.as_mut().unwrap().troubles.extend(intervals.report());
             let view = View { agents: [(uid, reporting)].into(), ..View::default() };

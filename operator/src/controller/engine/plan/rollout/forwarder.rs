@@ -61,8 +61,7 @@ mod tests {
         let view = example_view(numbered().map(|(ordinal, (_, role, _))| {
             example_with_rollout(&format!("uid-opa-{ordinal}"), json!({"role": role}))
         }));
-        let mut rollout = Rollout::default();
-        rollout.wanted = Some(wanted.into());
+        let rollout = Rollout { wanted: Some(wanted.into()), ..Rollout::default() };
         choose(&rollout, &Vec::from_iter(&all), &view, workloads, elapsed_ms)
     }
 

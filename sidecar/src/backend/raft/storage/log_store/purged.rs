@@ -16,14 +16,6 @@ impl Store {
         self.shared.state().snapshot.clone()
     }
 
-    /// Persists snapshot metadata.
-    ///
-    /// # Errors
-    /// Fails if the write fails.
-    pub(crate) async fn set_snapshot(&self, meta: SnapshotMeta) -> Result<(), Error> {
-        self.save_snapshot(meta, Prefix::default()).await
-    }
-
     pub(crate) async fn save_snapshot(&self, meta: SnapshotMeta, prefix: Prefix) -> Result<(), Error> {
         self.shared.update(|state| {
             state.snapshot = Some(meta.clone());
