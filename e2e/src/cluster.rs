@@ -37,9 +37,9 @@ pub const NODES: usize = 3;
 pub const BROKERS: usize = 3;
 
 /// Where Helm installs the operator.
-pub(crate) const OPERATOR_NAMESPACE: &str = "decree-system";
+pub const OPERATOR_NAMESPACE: &str = "decree-system";
 /// Name of the operator's Helm release and service account.
-pub(crate) const OPERATOR: &str = "decree";
+pub const OPERATOR: &str = "decree";
 
 /// The address of the switch: the API server and DNS listen there.
 pub const SWITCH: &str = "10.77.0.1";

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cluster::TestCluster;
 use crate::cluster::images::{self, Image};
-pub(crate) use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
+pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
 use crate::parts::progress::Progress;
 use crate::parts::{Parts, Release};
 use crate::util::command::run_uncaptured;
