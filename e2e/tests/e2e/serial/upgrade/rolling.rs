@@ -22,7 +22,8 @@ use super::{
 const KAFKA: &str = "kafka";
 const RAFT: &str = "raft";
 const ENGINES: [&str; 2] = [KAFKA, RAFT];
-const SNAPSHOT_EVERY: u64 = 100;
+/// Low, because trimming needs two snapshots, and the release is built without optimization.
+const SNAPSHOT_EVERY: u64 = 30;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
