@@ -87,4 +87,5 @@ pub use self::{
 };
 
 /// The only partition of an engine's topics.
-pub(crate) const PARTITION: i32 = 0;
+#[cfg(feature = "client")]
+const PARTITION: i32 = 0;

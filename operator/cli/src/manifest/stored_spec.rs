@@ -25,7 +25,9 @@ fn convert_state_check(app: &mut Map<String, Value>) {
     let mut check = json!({});
     if let Some(every) = old.get("every") {
         check["every"] = every.clone();
-        if kube::core::Duration::deserialize(every).is_ok_and(|every| every == UNDER_LOAD_INTERVAL) {
+        if kube::core::Duration::deserialize(every)
+            .is_ok_and(|every| Duration::from(every) == UNDER_LOAD_INTERVAL)
+        {
             check["underLoad"] = true.into();
         }
     }
