@@ -61,7 +61,9 @@ fn a_response_of_16_mib_is_recorded_and_survives_a_snapshot() {
 #[test]
 fn an_old_log_records_at_most_4_mib_of_a_response() {
     let mut class = Class::at_oldest_level(1);
-    for (length, expected) in [(4 << 20, "200 "), ((4 << 20) + 1, "protocol level 22 allows")] {
+    for (length, expected) in
+        [(4 << 20, "200 "), ((4 << 20) + 1, r#"502 {"type":"urn:decree:problem:call-limit""#)]
+    {
         *class.model.large_body.lock() = "x".repeat(length);
         let answer = class.ask(0, "/large").body;
         assert!(answer.contains(expected), "{length}: {answer}");
