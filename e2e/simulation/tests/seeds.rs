@@ -151,19 +151,20 @@ fn hashes_arrive_late_and_slow_checks_are_paced() {
 
 #[test]
 fn old_logs_keep_every_invariant_and_are_raised_under_load() {
-    check_old_logs(8);
+    check_old_logs(52..60);
 }
 
 #[test]
 #[ignore = "is slow: cargo verify --full"]
 fn many_old_logs_keep_every_invariant_and_are_raised_under_load() {
-    check_old_logs(60);
+    check_old_logs(0..60);
 }
 
-/// Runs `count` seeds with each group of features.
-fn check_old_logs(count: u64) {
+/// Runs the seeds at these `offsets` in each group of features.
+fn check_old_logs(offsets: Range<u64>) {
+    let count = offsets.end - offsets.start;
     for seeds in [0..100, KEYED_SEEDS, SUBSCRIPTION_SEEDS, COMBINED_SEEDS, SHARING_SEEDS] {
-        let first = OLD_LEVEL_SEEDS.start + seeds.start;
+        let first = OLD_LEVEL_SEEDS.start + seeds.start + offsets.start;
         let report = run_without_failure(first..first + count);
         let raises = report.counts.get("raises of the level").copied().unwrap_or_default();
         assert!((count / 3..count).contains(&raises), "{raises} of {count} logs were raised: {report:?}");
@@ -180,7 +181,7 @@ fn a_handover_takes_no_acknowledged_command_from_a_pod_that_is_blocked_in_its_re
 /// In these seeds, the handover begins before the pod has read the record that shows its missing write.
 #[test]
 fn a_write_that_fails_just_before_a_handover_reaches_no_snapshot_or_event() {
-    for seed in [2401, 2431, 2445] {
+    for seed in [2429, 2449, 2471] {
         let report = run_without_failure(seed..seed + 1);
         assert!(report.counts.contains_key("failed writes"), "seed {seed}: {report:?}");
     }
