@@ -151,7 +151,7 @@ fn hashes_arrive_late_and_slow_checks_are_paced() {
 
 #[test]
 fn old_logs_keep_every_invariant_and_are_raised_under_load() {
-    check_old_logs(52..60);
+    check_old_logs(0..8);
 }
 
 #[test]
@@ -176,6 +176,13 @@ fn check_old_logs(offsets: Range<u64>) {
 fn a_handover_takes_no_acknowledged_command_from_a_pod_that_is_blocked_in_its_replay() {
     let report = run_without_failure(1275..1276);
     assert!(report.counts.contains_key("handovers refused before an applied command"), "{report:?}");
+}
+
+/// In this seed, a pod's sidecar restarts between its own late vote and those that contradict it.
+#[test]
+fn a_restart_of_the_sidecar_hides_no_difference_that_is_in_the_log() {
+    let report = run_without_failure(442..443);
+    assert!(report.counts.contains_key("disputes"), "{report:?}");
 }
 
 /// In these seeds, the handover begins before the pod has read the record that shows its missing write.

@@ -167,6 +167,10 @@ impl<'a> Round<'a> {
             return Vote::with_failed_check(&self.digest(), "", &self.context.options.agent, LACKS_WRITE);
         }
         self.access.snapshots.reclaim_kept_copy();
+        if self.context.admission.is_chosen() {
+            // A resync keeps this state whatever an earlier comparison finds, so the class need not stay paused for one.
+            self.checks.state.cancel();
+        }
         self.checks.state.cancel_pin();
         let check = self.read_state(Occasion::Snapshot, None).await;
         let checked = self.checks.finish_now(check).await;

@@ -68,6 +68,8 @@ struct Instance {
     state_votes: BTreeMap<(Position, String), PeerVote>,
     /// The digest with which the sidecar restarted. It cannot compare votes on earlier positions.
     resumed_digest: Option<u32>,
+    /// Where the previous sidecar process left this instance. Its state hashes up to there survive only as votes in the log.
+    resumed_at: Option<Position>,
     /// The dispute in the journal, and since when this process has known of one.
     dispute: Option<Dispute>,
     disputed_since: Option<Instant>,
@@ -96,6 +98,7 @@ impl Instance {
             schema: 0,
             state_votes: BTreeMap::new(),
             resumed_digest: None,
+            resumed_at: None,
             dispute: None,
             disputed_since: None,
             must_ask: false,
@@ -132,11 +135,28 @@ impl Instance {
     }
 
     fn keep_state_vote(&mut self, agent: &str, position: Position, vote: PeerVote) {
-        let Some(span) = self.timeline.span_of(position) else { return };
-        self.state_votes.insert((span.start, agent.to_owned()), vote);
-        self.state_votes.retain(|(start, _), _| self.timeline.may_get_state(*start));
+        let start = self.timeline.span_of(position).map_or(position, |span| span.start);
+        self.state_votes.insert((start, agent.to_owned()), vote);
+        self.state_votes
+            .retain(|(start, _), _| self.timeline.may_get_state(*start) || Some(*start) <= self.resumed_at);
         if self.state_votes.len() > 2 * MAX_PEERS {
             self.state_votes.pop_last();
+        }
+    }
+
+    /// Compares the votes that have waited for the state of the span that begins at `start`.
+    fn compare_waiting(&mut self, start: Position) {
+        for ((position, agent), cast) in self.state_votes.clone() {
+            if position == start {
+                self.compare(&agent, start, &cast);
+            }
+        }
+    }
+
+    /// Takes this agent's own vote from the log, if the previous sidecar process cast it.
+    fn recall(&mut self, position: Position, vote: &Vote) {
+        if Some(position) <= self.resumed_at && self.timeline.recall(position, vote) {
+            self.compare_waiting(position);
         }
     }
 
@@ -207,9 +227,12 @@ impl Observer for PeerCheck {
             if cast.vote.has_state() {
                 instance.keep_state_vote(agent, position, cast);
             }
-        } else if asks && is_live {
-            instance.peers.asked();
-            instance.witnesses.asked();
+        } else {
+            instance.recall(position, &vote);
+            if asks && is_live {
+                instance.peers.asked();
+                instance.witnesses.asked();
+            }
         }
         self.save()
     }
@@ -229,6 +252,8 @@ impl Observer for PeerCheck {
                 let has_skipped = current.settings.skips_up_to(&self.skips.borrow(), position) > 0;
                 self.counts_replayed_votes = !(is_replaying && has_skipped);
                 self.instance.resumed_digest = Some(digest);
+                // In a replay, votes under this pod's name may be those of an earlier instance.
+                self.instance.resumed_at = (!is_replaying).then_some(position);
                 self.instance.timeline.advance(position, digest, true);
             }
         }
@@ -264,6 +289,7 @@ impl PeerCheck {
     /// that a resync replaced.
     pub(crate) fn ignore_earlier_votes(&mut self) {
         self.instance.timeline = Timeline::default();
+        self.instance.resumed_at = None;
     }
 
     /// Notes that the state after the last entry is being hashed.
@@ -296,11 +322,7 @@ impl PeerCheck {
         } else if checked.transition == Transition::Returned && instance.standing != Standing::Changed {
             instance.peers.change_ended(&self.agent);
         }
-        for ((start, agent), cast) in instance.state_votes.clone() {
-            if start == span.start {
-                instance.compare(&agent, start, &cast);
-            }
-        }
+        instance.compare_waiting(span.start);
         self.save()?;
         // The requests for votes announce a change. They back off, so a state with a timestamp cannot fill the log.
         if !has_changed {

@@ -399,11 +399,16 @@ impl StateChecks {
         self.late = Some(late);
     }
 
-    /// Cancels the background job if it is still copying a pinned database, which can take minutes. The comparison of a
-    /// replay is never canceled, because no later check would repeat it.
+    /// Cancels the background job if it is still copying a pinned database, which can take minutes.
     pub(crate) fn cancel_pin(&mut self) {
-        let compares_replay = self.open.as_ref().is_some_and(|open| open.recorded.is_some());
-        if !compares_replay && self.files().is_some_and(|files| files.is_pinned()) {
+        if self.files().is_some_and(|files| files.is_pinned()) {
+            self.cancel();
+        }
+    }
+
+    /// Cancels the background job, unless it compares a replay: no later check would repeat that.
+    pub(crate) fn cancel(&mut self) {
+        if self.open.as_ref().is_none_or(|open| open.recorded.is_none()) {
             self.late = None;
             self.open = None;
         }

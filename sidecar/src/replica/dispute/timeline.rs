@@ -48,8 +48,7 @@ impl Timeline {
             && (self.checking == Some(span.start)
                 || self.states.iter().any(|(start, _)| *start == span.start))
         {
-            self.old_spans.truncate(MAX_STATES - 1);
-            self.old_spans.push_front((span, next.start));
+            self.push_old_span(span, next.start);
         }
     }
 
@@ -83,9 +82,31 @@ impl Timeline {
         let vote = Vote::with_state(&Vote::of_prefix(span.digest).0, path, hash);
         let is_new = vote != self.vote(span);
         if is_new {
-            self.states.truncate(MAX_STATES - 1);
-            self.states.push_front((span.start, vote));
+            self.push_state(span.start, vote);
         }
         is_new
+    }
+
+    /// Adds a vote on a position that is no later than the first span. Returns whether it has a state that was unknown.
+    pub(crate) fn recall(&mut self, position: Position, vote: &Vote) -> bool {
+        let Some(digest) = vote.digest_prefix() else { return false };
+        if !vote.has_state() || self.states.iter().any(|(start, _)| *start == position) {
+            return false;
+        }
+        if self.span_of(position).is_none() {
+            self.push_old_span(Span { start: position, digest }, position.next());
+        }
+        self.push_state(position, vote.clone());
+        true
+    }
+
+    fn push_state(&mut self, start: Position, vote: Vote) {
+        self.states.truncate(MAX_STATES - 1);
+        self.states.push_front((start, vote));
+    }
+
+    fn push_old_span(&mut self, span: Span, end: Position) {
+        self.old_spans.truncate(MAX_STATES - 1);
+        self.old_spans.push_front((span, end));
     }
 }
