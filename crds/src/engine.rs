@@ -201,7 +201,6 @@ pub struct DecisionEngineSpec {
 
 impl DecisionEngine {
     /// The generator of `class` in the log, as far as the status shows it.
-    #[must_use]
     pub fn generator(&self, class: &str) -> Option<u32> {
         let status = self.status.as_ref()?.generators.iter().find(|status| status.class == class)?;
         Some(status.generator.unsigned_abs())
@@ -210,13 +209,11 @@ impl DecisionEngine {
 
 impl DecisionEngineSpec {
     /// The bucket that stores the snapshots.
-    #[must_use]
     pub fn bucket(&self) -> Option<Bucket> {
         self.snapshots.as_ref()?.buckets().into_iter().next()
     }
 
     /// Whether the snapshots are in a bucket that all agents share, and not on each member's volume.
-    #[must_use]
     pub fn has_bucket(&self) -> bool {
         self.bucket().is_some()
     }

@@ -88,14 +88,12 @@ pub const GENESIS_FIELD_MANAGER: &str = "decree-genesis";
 pub const CA_FIELD_MANAGER: &str = "decree-ca";
 
 /// Name of the sidecar configuration Secret in the engine's namespace.
-#[must_use]
 pub fn config_secret(engine: &str) -> String {
     format!("decree-{engine}")
 }
 
 /// Name of the Secret with the token for a restricted local API. It is separate from the configuration, so that its
 /// readers get no other credentials.
-#[must_use]
 pub fn api_secret(engine: &str) -> String {
     format!("decree-{engine}.api")
 }
@@ -104,50 +102,42 @@ pub fn api_secret(engine: &str) -> String {
 pub const API_TOKEN_KEY: &str = "token";
 
 /// Name of a per-engine object.
-#[must_use]
 pub fn engine_object(engine: &str) -> String {
     format!("decree-{engine}")
 }
 
 /// Name of a per-class object. Engine and class names contain no dots, so the separator prevents collisions.
-#[must_use]
 pub fn class_object(engine: &str, class: &str) -> String {
     format!("decree-{engine}.{class}")
 }
 
 /// Default name of the log topic. Always within Kafka's limit of 249 characters, since both parts are DNS
 /// labels.
-#[must_use]
 pub fn default_topic(namespace: &str, engine: &str) -> String {
     format!("decree.{namespace}.{engine}")
 }
 
 /// Name of the heartbeats topic for a log topic.
-#[must_use]
 pub fn heartbeats_topic(topic: &str) -> String {
     format!("{topic}.heartbeats")
 }
 
 /// Default name of a group's proposals topic.
-#[must_use]
 pub fn proposals_topic(namespace: &str, engine: &str) -> String {
     format!("{}.proposals", default_topic(namespace, engine))
 }
 
 /// Default name of a group's decisions topic.
-#[must_use]
 pub fn decisions_topic(namespace: &str, engine: &str) -> String {
     format!("{}.decisions", default_topic(namespace, engine))
 }
 
 /// Default name of an engine's log topic on Pulsar.
-#[must_use]
 pub fn pulsar_topic(namespace: &str, engine: &str) -> String {
     format!("persistent://public/default/{}", default_topic(namespace, engine))
 }
 
 /// Default name of an engine's events topic.
-#[must_use]
 pub fn events_topic(namespace: &str, engine: &str) -> String {
     format!("{}.events", default_topic(namespace, engine))
 }
@@ -156,7 +146,6 @@ pub fn events_topic(namespace: &str, engine: &str) -> String {
 pub const CONSUMER_GROUPS: &str = "decree.";
 
 /// Consumer group to which an agent commits its position, so that Kafka tools can show its lag.
-#[must_use]
 pub fn consumer_group(namespace: &str, engine: &str, pod: &str) -> String {
     format!("decree.{namespace}.{engine}.{pod}")
 }

@@ -55,7 +55,6 @@ struct Activity {
 
 impl ConnectionLimiter {
     /// Creates a limiter that allows `limit` connections.
-    #[must_use]
     pub(crate) fn of(limit: usize) -> Self {
         Self { limit, connections: Arc::default() }
     }

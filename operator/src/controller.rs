@@ -7,4 +7,4 @@ pub mod context;
 pub mod engine;
 mod events;
 pub mod group;
-mod reconciler;
+pub(crate) mod reconciler;

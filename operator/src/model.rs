@@ -5,7 +5,7 @@ pub(crate) mod aws_iam;
 pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
-mod duration;
+pub(crate) mod duration;
 #[cfg(not(decree_quickstart))]
 #[cfg_attr(not(feature = "controller"), allow(dead_code))]
 pub(crate) mod env_defaults;

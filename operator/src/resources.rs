@@ -20,7 +20,6 @@ use serde_json::Value;
 use crate::model::spec::Engine;
 
 /// Metadata for an object that the engine owns, and that is garbage collected with it.
-#[must_use]
 pub fn metadata(engine: &Engine, name: &str) -> ObjectMeta {
     let labels = BTreeMap::from([
         (labels::MANAGED_BY.to_owned(), labels::FIELD_MANAGER.to_owned()),
@@ -47,14 +46,12 @@ pub fn metadata(engine: &Engine, name: &str) -> ObjectMeta {
 
 /// Whether an object belongs to the engine named `engine`. Matches by label, not UID, so that a recreated
 /// engine adopts its predecessor's objects.
-#[must_use]
 pub(crate) fn belongs_to(meta: &ObjectMeta, engine: &str) -> bool {
     let label = |key: &str| meta.labels.as_ref().and_then(|labels| labels.get(key)).map(String::as_str);
     label(labels::MANAGED_BY) == Some(labels::FIELD_MANAGER) && label(labels::ENGINE) == Some(engine)
 }
 
 /// Whether `existing` has every field of `desired`. Fields added by others are ignored.
-#[must_use]
 pub(crate) fn is_up_to_date<K: Serialize>(desired: &K, existing: &K) -> bool {
     match (serde_json::to_value(desired), serde_json::to_value(existing)) {
         (Ok(desired), Ok(existing)) => covers(&existing, &desired),

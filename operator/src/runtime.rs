@@ -256,7 +256,7 @@ async fn run_engine_controller(
 
 type Reconciled = Result<
     (ObjectRef<DecisionEngine>, controller::Action),
-    ControllerError<engine::Error, kube::runtime::watcher::Error>,
+    ControllerError<crate::controller::reconciler::Error, kube::runtime::watcher::Error>,
 >;
 
 async fn record_result(result: Reconciled, engines: &Store<DecisionEngine>, context: &Context) {

@@ -168,19 +168,16 @@ impl Planner {
     }
 
     /// The classes that the sidecar configuration lists as unaffected by a skip.
-    #[must_use]
     pub fn unaffected(&self) -> &UnaffectedClasses {
         &self.unaffected
     }
 
     /// What the last round tells the administrator.
-    #[must_use]
     pub fn warnings(&self) -> &[Trouble] {
         &self.warnings
     }
 
     /// Whether the last round found different digests or states in `class`.
-    #[must_use]
     pub fn agents_differ(&self, class: &str) -> bool {
         matches!(self.fetched.view.agreement.get(class), Some(Agreement::Diverged { .. }))
     }

@@ -91,7 +91,6 @@ pub struct Heartbeats {
 
 impl Agent {
     /// Creates an agent that has no engine yet.
-    #[must_use]
     pub fn new(pod: Pod, config_updates: ConfigUpdates, metrics: Metrics, buffers: BufferPool) -> Self {
         Self(Arc::new(Inner {
             probe: Probe::new(pod.liveness.clone(), pod.ip.clone()),
@@ -115,7 +114,6 @@ impl Agent {
     }
 
     /// The pod's metadata and settings.
-    #[must_use]
     pub fn pod(&self) -> &Pod {
         &self.0.pod
     }
@@ -127,7 +125,6 @@ impl Agent {
     }
 
     /// The process-wide metrics.
-    #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
@@ -143,7 +140,6 @@ impl Agent {
     }
 
     /// The application's original liveness probe, which the sidecar runs on its behalf.
-    #[must_use]
     pub fn probe(&self) -> &Probe {
         &self.0.probe
     }
@@ -171,7 +167,6 @@ impl Agent {
     }
 
     /// The local Raft member. `None` until it is opened, and with the Kafka backend.
-    #[must_use]
     pub fn member(&self) -> Option<&LocalMember> {
         self.0.member.get()
     }
@@ -182,25 +177,21 @@ impl Agent {
     }
 
     /// The engine, if it has been opened.
-    #[must_use]
     pub fn engine(&self) -> Option<Arc<Engine>> {
         self.0.engine.borrow().clone()
     }
 
     /// The latest valid sidecar configuration.
-    #[must_use]
     pub fn document(&self) -> Option<Arc<Document>> {
         self.0.config_updates.borrow().current.clone()
     }
 
     /// Subscribes to changes of the sidecar configuration.
-    #[must_use]
     pub fn config_updates(&self) -> ConfigUpdates {
         self.0.config_updates.clone()
     }
 
     /// Headers added to every delivery to the application.
-    #[must_use]
     pub fn deliver_headers(&self) -> HeaderMap {
         self.0.config_updates.borrow().credentials.deliver_headers.clone()
     }
@@ -225,7 +216,6 @@ impl Agent {
     }
 
     /// Canceled when pending proposals can no longer get an outcome from this agent.
-    #[must_use]
     pub fn cancel_waits(&self) -> &CancellationToken {
         &self.0.cancel_waits
     }
@@ -250,7 +240,6 @@ impl Agent {
     }
 
     /// Whether the application process has exited.
-    #[must_use]
     pub(crate) fn application_exited(&self) -> bool {
         self.engine().is_none_or(|engine| engine.replica.application_known().is_err())
     }
@@ -266,7 +255,6 @@ impl Agent {
     }
 
     /// Reasons why the agent is not ready. Empty if it is ready.
-    #[must_use]
     pub fn unready(&self) -> Vec<Trouble> {
         let mut troubles = self.blockers();
         if troubles.is_empty() && self.is_applying() {
@@ -336,7 +324,6 @@ impl Agent {
     }
 
     /// All current problems, including those that do not affect readiness.
-    #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(readiness::troubles);
         troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
@@ -373,25 +360,21 @@ impl Agent {
     }
 
     /// Operations that the Kafka brokers currently deny.
-    #[must_use]
     pub(crate) fn blocked_operations(&self) -> &BlockedOperations {
         &self.0.blocked_operations
     }
 
     /// The current shutdown phase.
-    #[must_use]
     pub fn phase(&self) -> Phase {
         self.0.shutdown.current().phase
     }
 
     /// The replica's progress. `None` until the replica is opened.
-    #[must_use]
     pub fn progress(&self) -> Option<Progress> {
         self.engine().map(|engine| engine.replica.progress().borrow().clone())
     }
 
     /// Status of heartbeat publishing.
-    #[must_use]
     pub fn heartbeats(&self) -> Heartbeats {
         self.0.heartbeats.borrow().clone()
     }

@@ -114,7 +114,6 @@ pub struct Outcome {
 
 impl Outcome {
     /// Approximate size in memory or on disk, in bytes.
-    #[must_use]
     pub fn size(&self) -> u64 {
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         (self.body.len() + headers + 16) as u64
@@ -231,7 +230,6 @@ pub enum HealthError {
 
 impl HealthError {
     /// The reason used in Events and metrics.
-    #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "ApplicationUnreachable",

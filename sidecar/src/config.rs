@@ -76,7 +76,6 @@ impl Pod {
     ///
     /// Changes to them apply only to new pods. With a different path, the running application would respond
     /// 404 to every command, which counts as applied.
-    #[must_use]
     pub(crate) fn override_class(&self, class: Class) -> Class {
         let Some(port) = self.app_port else { return class };
         let mode = match (&self.apply_path, class.mode) {
@@ -88,7 +87,6 @@ impl Pod {
     }
 
     /// Whether the pod was created for HTTP replication.
-    #[must_use]
     pub fn replicates(&self) -> bool {
         self.app_port.is_some() && self.apply_path.is_none()
     }
@@ -143,7 +141,6 @@ pub struct Locations {
 
 impl Locations {
     /// The size limit of the state directory in bytes, if it has one besides its disk's capacity.
-    #[must_use]
     pub(crate) fn effective_state_limit(&self) -> Option<u64> {
         // The kubelet reports 0 if it does not account for ephemeral storage.
         let share = self.disk_limit.filter(|limit| *limit > 0).map(state_share);
@@ -151,7 +148,6 @@ impl Locations {
     }
 
     /// The local API's Unix socket.
-    #[must_use]
     pub fn socket(&self) -> PathBuf {
         // The file name must match the injected one. Only the directory is configurable.
         self.run.join(PathBuf::from(path::SOCKET).file_name().unwrap_or_default())

@@ -19,7 +19,6 @@ pub use crate::replica::fuzz::{
 pub use crate::snapshot::fuzz::{block_index, encode_stored_command, manifest, part_records, stored_command};
 
 /// The last command that the subscription records among `entries` become, if any does.
-#[must_use]
 pub fn subscription_command(entries: &[Entry]) -> Option<Command> {
     let mut ledger = Ledger::default();
     let mut delivery = None;

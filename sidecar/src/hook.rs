@@ -90,7 +90,6 @@ pub fn uninstall(run: &Path) -> io::Result<()> {
 }
 
 /// Where the hook in `run` lists the files that commands write. See [`decree_wire::hook`].
-#[must_use]
 pub fn written_list(run: &Path) -> PathBuf {
     run.join(DIRECTORY).join(STATUS).join(WRITTEN)
 }

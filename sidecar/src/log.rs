@@ -94,7 +94,7 @@ pub trait Log: Send + Sync + fmt::Debug {
 
 /// Reads a log in order.
 #[async_trait]
-pub trait Reader: Send + fmt::Debug {
+pub trait Reader: Send {
     /// Returns the next entries, or an empty batch if none arrive within `wait`.
     ///
     /// MUST return every entry exactly once and in order. MUST be cancel safe: the next call returns what the
@@ -137,7 +137,6 @@ pub struct EntryFingerprint {
 
 impl EntryFingerprint {
     /// Computes the fingerprint of a record.
-    #[must_use]
     pub fn of(record: &Record, log_time: i64, leader_epoch: Option<i32>) -> Self {
         Self::of_parts(record.value.as_deref(), &record.headers, log_time, leader_epoch)
     }
@@ -251,7 +250,6 @@ impl Error {
     }
 
     /// Whether retrying the same call can succeed.
-    #[must_use]
     pub(crate) fn retryable(&self) -> bool {
         match self {
             Self::Unreachable(_) | Self::Unknown(_) | Self::Full | Self::Missing(_) => true,
@@ -264,7 +262,6 @@ impl Error {
     }
 
     /// Returns the CamelCase reason used in metrics and status.
-    #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unreachable(_) => "LogUnreachable",

@@ -26,20 +26,17 @@ pub const HIDDEN: &str = "<hidden:";
 pub const MASKED: &str = "<hidden>";
 
 /// Returns whether something with this name usually holds credentials.
-#[must_use]
 pub fn is_credential(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     CREDENTIAL_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// The text that is shown instead of `value`.
-#[must_use]
 pub fn hide(value: &str) -> String {
     format!("{HIDDEN}{}>", hex::encode(&Sha256::digest(value)[..3]))
 }
 
 /// A request's path and query as they may be shown.
-#[must_use]
 pub fn target(target: &str) -> String {
     let Some((path, query)) = target.split_once('?') else { return target.to_owned() };
     let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
@@ -52,7 +49,6 @@ pub fn target(target: &str) -> String {
 }
 
 /// A response header's value as it may be shown. Of a cookie, only the name stays.
-#[must_use]
 pub fn header_value(name: &str, value: &[u8]) -> String {
     let value = String::from_utf8_lossy(value);
     let cookie = value.split(';').next().and_then(|pair| pair.split_once('='));

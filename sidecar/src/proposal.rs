@@ -165,7 +165,6 @@ pub struct Proposer {
 impl Proposer {
     /// Creates a proposer that appends to `log` and gets outcomes from `replica`. `version` is the command
     /// version that the application supports. Canceling `cancel_waits` aborts every wait for an outcome.
-    #[must_use]
     pub fn new(
         engine: EngineName,
         version: u32,
@@ -259,7 +258,6 @@ impl Proposer {
     }
 
     /// The number of pending proposals.
-    #[must_use]
     pub fn outstanding(&self) -> usize {
         self.places.taken()
     }

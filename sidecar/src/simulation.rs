@@ -55,7 +55,6 @@ pub fn begin(seed: u64) {
 }
 
 /// The time since [`begin`].
-#[must_use]
 pub fn now() -> Duration {
     Duration::from_millis(ambient::now_ms().unsigned_abs())
 }
@@ -143,15 +142,9 @@ impl Sidecar {
             agent: pod.clone(),
             class: class.clone(),
             classes: config.classes,
-            stores_log: false,
             configured: config.snapshots,
-            access_key: None,
             tls: decree_kafka::Tls::default(),
-            previous: Vec::new(),
-            max_replay: None,
-            retention: None,
-            first_position: Position(0),
-            pinning: None,
+            ..Settings::default()
         }));
         snapshots.set_skips(&config.skips, &UnaffectedClasses::default());
         let accepted_replay = watch::Sender::new(None);
@@ -244,7 +237,6 @@ impl Sidecar {
     }
 
     /// The intervals that pacing has lengthened.
-    #[must_use]
     pub fn paced(&self) -> decree_wire::pacing::Paced {
         self.snapshots.paced()
     }
@@ -285,13 +277,11 @@ impl Sidecar {
         })
     }
 
-    #[must_use]
     pub fn subscriptions(&self) -> Vec<SubscriptionReport> {
         self.subscriptions.state().reports()
     }
 
     /// The causes of the events that a subscription lists as refused.
-    #[must_use]
     pub fn refused_events(&self, subscription: &str) -> Vec<Position> {
         let state = self.subscriptions.state();
         let controls = state.ledger.get(subscription).and_then(|active| active.controls.as_ref());
@@ -303,7 +293,6 @@ impl Sidecar {
     }
 
     /// The state of the subscriptions, for the message of a failure.
-    #[must_use]
     pub fn describe_subscriptions(&self) -> String {
         let facts = AgentFacts::of(&self.replica, Some(&self.handover));
         let role = self.handover.report().map(|report| report.role);
@@ -343,39 +332,33 @@ impl Sidecar {
         &self.replica
     }
 
-    #[must_use]
     pub fn upstreams(&self) -> RecordedUpstreams {
         RecordedUpstreams(self.calls.clone())
     }
 
     /// The next position of an agent that is Ready and would forward a read to its application.
-    #[must_use]
     pub fn serving_before(&self) -> Option<Position> {
         let next = self.replica.with_progress(|progress| is_ready(progress).then_some(progress.next))?;
         self.replica.application_known().ok().map(|()| next)
     }
 
     /// The first position that the replica has not processed.
-    #[must_use]
     pub fn next_position(&self) -> Position {
         self.replica.with_progress(|progress| progress.next)
     }
 
     /// The [`decree_wire::resync::Resync::instance`] that the status would show.
-    #[must_use]
     pub fn instance_tag(&self) -> Option<u32> {
         self.replica.instance_tag()
     }
 
     /// The number of the activation in which the agent applies commands, if it does.
-    #[must_use]
     pub fn activation(&self) -> Option<u32> {
         let view = self.handover.view();
         (view.role() == Role::Active).then_some(view.revisions.active.number)
     }
 
     /// The remediation that the replica asks for.
-    #[must_use]
     pub fn calls_for(&self) -> Option<CallsFor> {
         self.replica.with_progress(|progress| progress.calls_for)
     }
@@ -386,7 +369,6 @@ impl Sidecar {
     }
 
     /// The parts of a heartbeat that come from the replica and the snapshots.
-    #[must_use]
     pub fn heartbeat(&self, sequence: u64) -> Heartbeat {
         let progress = self.replica.with_progress(Progress::clone);
         let mut skip = self.replica.skip_facts();
@@ -437,7 +419,6 @@ impl Sidecar {
     }
 
     /// The outcomes that this agent may emit now, and the cursor after them.
-    #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
         let facts = AgentFacts::of(&self.replica, Some(&self.handover));
         let (commands, cursor) = self.events.outbox().unemitted(limit, facts.unsettled)?;
@@ -456,7 +437,6 @@ impl Sidecar {
     }
 
     /// Starts a rebuild if the replica is running and lacks the outcomes after the cursor. Returns whether it did.
-    #[must_use]
     pub fn rebuild_for_events(&self) -> bool {
         let is_running = self.replica.with_progress(|progress| progress.state == State::Running);
         let mut outbox = self.events.outbox();

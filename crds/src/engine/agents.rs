@@ -80,44 +80,37 @@ pub struct Agent {
 
 impl Agent {
     /// Whether `replicate.isolate` or `apply.isolate` is set.
-    #[must_use]
     pub fn isolates(&self) -> bool {
         self.replicate.as_ref().is_some_and(|replicate| replicate.isolate)
             || self.apply.as_ref().is_some_and(|apply| apply.isolate)
     }
 
     /// `snapshot.volume`.
-    #[must_use]
     pub fn volume(&self) -> Option<&VolumeSource> {
         self.snapshot.as_ref()?.volume.as_ref()
     }
 
     /// Whether `snapshot.volume.pinSqlite` is set.
-    #[must_use]
     pub fn pins_sqlite(&self) -> bool {
         self.volume().is_some_and(|volume| volume.pin_sqlite == Some(true))
     }
 
     /// Whether `snapshot.volume` is set.
-    #[must_use]
     pub fn has_volume(&self) -> bool {
         self.volume().is_some()
     }
 
     /// Whether `startAt` is `Now`.
-    #[must_use]
     pub fn starts_now(&self) -> bool {
         self.start_at == Some(StartAt::Now)
     }
 
     /// The rollout settings, if the strategy is `Handover`.
-    #[must_use]
     pub fn handover(&self) -> Option<&Rollout> {
         self.rollout.as_ref().filter(|rollout| rollout.strategy == Strategy::Handover)
     }
 
     /// Whether `rollout.initialState` is `FirstPod`.
-    #[must_use]
     pub fn shares_first_start(&self) -> bool {
         self.rollout.as_ref().is_some_and(|rollout| rollout.initial_state == Some(InitialState::FirstPod))
     }

@@ -45,7 +45,6 @@ pub struct Authorize {
 
 impl Authorize {
     /// Whether clients present ServiceAccount tokens of the engine's own cluster.
-    #[must_use]
     pub fn uses_service_accounts(&self) -> bool {
         self.jwt.as_ref().is_some_and(|jwt| jwt.issuer.is_none() && jwt.jwks_url.is_none())
     }

@@ -54,7 +54,6 @@ pub struct Deterministic {
 
 impl Deterministic {
     /// Settings for an image that sets none of these variables.
-    #[must_use]
     pub fn new(runtime: Runtime) -> Self {
         Self {
             runtime,

@@ -45,7 +45,6 @@ pub struct Import {
 
 impl Import {
     /// The objects that the fields name. A valid spec has at most one.
-    #[must_use]
     pub fn objects(&self) -> Vec<Bucket> {
         let s3 = self.s3.clone().map(|S3Object { endpoint, region, bucket, key, secret, tls }| Bucket {
             provider: Provider::S3,
@@ -62,7 +61,6 @@ impl Import {
     }
 
     /// The export that the sidecars download.
-    #[must_use]
     pub fn object(&self) -> Option<Bucket> {
         self.objects().into_iter().next()
     }

@@ -85,7 +85,6 @@ impl Default for Snapshots {
 
 impl Snapshots {
     /// The buckets that are named. A valid spec has at most one.
-    #[must_use]
     pub fn buckets(&self) -> Vec<Bucket> {
         let azure =
             self.azure.clone().map(|azure| Bucket::azure(azure.container, azure.prefix.unwrap_or_default()));

@@ -42,14 +42,12 @@ impl Ancestor {
 }
 
 /// Converts a Raft index to a position. `ancestors` is ordered oldest first.
-#[must_use]
 pub fn position(base: Position, ancestors: &[Ancestor], index: u64) -> Position {
     let epoch = ancestors.iter().find(|ancestor| ancestor.end().is_some_and(|end| index <= end));
     Position(epoch.map_or(base, |epoch| epoch.base).0.saturating_add(index))
 }
 
 /// Converts a position to a Raft index. A position in a gap maps to the next assigned index.
-#[must_use]
 pub fn index(base: Position, ancestors: &[Ancestor], position: Position) -> u64 {
     let mut first = 0;
     for (ancestor, end) in ancestors.iter().filter_map(|ancestor| Some((ancestor, ancestor.end()?))) {
@@ -62,7 +60,6 @@ pub fn index(base: Position, ancestors: &[Ancestor], position: Position) -> u64 
 }
 
 /// Returns the epoch in which `position` was assigned: `current` or an ancestor.
-#[must_use]
 pub fn epoch_at<'a>(
     current: &'a Incarnation,
     ancestors: &'a [Ancestor],
@@ -74,20 +71,17 @@ pub fn epoch_at<'a>(
 
 /// Returns the last Raft index and position inherited from previous epochs, if any. A log that ends at both
 /// is the log that the current epoch started from.
-#[must_use]
 pub fn last(ancestors: &[Ancestor]) -> Option<(u64, Position)> {
     ancestors.iter().filter_map(|ancestor| Some((ancestor.end()?, ancestor.fork?))).max()
 }
 
 /// Returns the first Raft index after all inherited entries.
-#[must_use]
 pub fn first(ancestors: &[Ancestor]) -> u64 {
     last(ancestors).map_or(0, |(end, _)| end + 1)
 }
 
 /// Returns the position after which a new epoch may assign positions, given that all up to `known` may be in
 /// use.
-#[must_use]
 pub fn add_margin(known: Position, ancestors: &[Ancestor]) -> Position {
     let margin = if last(ancestors).is_some() { MARGIN } else { WIDE_MARGIN };
     Position(known.0.saturating_add(margin))
@@ -97,7 +91,6 @@ pub fn add_margin(known: Position, ancestors: &[Ancestor]) -> Position {
 ///
 /// That log belongs to epoch `source`, one of `epochs`, and ends at Raft index `last` inclusive. If `last` is
 /// `None`, nothing is inherited.
-#[must_use]
 pub fn forked(epochs: &[Ancestor], source: &Incarnation, last: Option<u64>) -> Vec<Ancestor> {
     let mut first = 0;
     let mut past_source = false;

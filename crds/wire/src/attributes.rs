@@ -100,6 +100,24 @@ pub mod header {
     pub const ABORTED: &str = "decree-aborted";
     /// In a 4xx response that denies a request: the request headers with credentials that the application did not receive.
     pub const DROPPED_HEADERS: &str = "decree-dropped-headers";
+
+    /// Headers that concern one connection, or the framing or encoding of one message. No delivery repeats them.
+    pub const NOT_DELIVERED: [&str; 13] = [
+        "accept-encoding",
+        "connection",
+        "content-length",
+        "expect",
+        "http2-settings",
+        "keep-alive",
+        "proxy-authenticate",
+        "proxy-authorization",
+        "proxy-connection",
+        "te",
+        "trailer",
+        "transfer-encoding",
+        "upgrade",
+    ];
+
     /// Log time: the backend's clock, as RFC 3339 with milliseconds.
     pub const TIME: &str = "decree-time";
     /// A random seed of 16 hexadecimal digits, identical in every agent.
@@ -125,7 +143,6 @@ pub mod header {
 
     /// Returns whether an application might take the lowercase `header` for one of Decree's. CGI, WSGI and PHP
     /// servers do not tell `decree_time` or `decree.time` from `decree-time`.
-    #[must_use]
     pub fn is_reserved(header: &str) -> bool {
         reserved_suffix(header).is_some()
     }

@@ -65,7 +65,7 @@ impl fmt::Debug for Request {
 }
 
 /// The deduplication key: commands with equal identities are the same command.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Identity {
     /// The client's `ce_source`, or else the engine. Never the pod.
     pub source: String,
@@ -104,7 +104,6 @@ impl Fingerprint {
 }
 
 /// Returns the default `ce_source` for an engine's commands.
-#[must_use]
 pub fn engine_source(engine: &EngineName) -> String {
     format!("/decree/{}/{}", engine.namespace, engine.name)
 }
@@ -113,7 +112,6 @@ impl Command {
     /// Returns the identity of the command at `position` in the given log.
     ///
     /// A record without an ID is identified by its position, so plain records are never deduplicated.
-    #[must_use]
     pub fn identity(&self, engine: &EngineName, incarnation: &Incarnation, position: Position) -> Identity {
         match &self.id {
             Some(id) => self.identity_with_id(engine, id),
@@ -122,7 +120,6 @@ impl Command {
     }
 
     /// Returns the identity before the command is ordered, or `None` if it has no ID.
-    #[must_use]
     pub fn proposed_identity(&self, engine: &EngineName) -> Option<Identity> {
         self.id.as_ref().map(|id| self.identity_with_id(engine, id))
     }
@@ -132,31 +129,26 @@ impl Command {
     }
 
     /// Returns whether this is an aggregator's record of the merged counters and sets.
-    #[must_use]
     pub fn is_totals(&self) -> bool {
         self.kind.as_deref() == Some(TYPE_TOTALS)
     }
 
     /// Returns whether this record of the log is a schedule's trigger.
-    #[must_use]
     pub fn is_trigger(&self) -> bool {
         self.kind.as_deref() == Some(TYPE_SCHEDULE)
     }
 
     /// Returns whether this record of the log has a subscription's events or progress.
-    #[must_use]
     pub fn is_subscription_record(&self) -> bool {
         self.kind.as_deref() == Some(TYPE_SUBSCRIPTION)
     }
 
     /// Returns whether this record of the log is part of an import.
-    #[must_use]
     pub fn is_import(&self) -> bool {
         self.kind.as_deref() == Some(TYPE_IMPORT)
     }
 
     /// Returns the trace ID in `traceparent`, if that trace is sampled.
-    #[must_use]
     pub fn sampled_trace_id(&self) -> Option<&str> {
         let mut parts = self.traceparent.as_deref()?.split('-');
         let id = parts.nth(1)?;
@@ -165,7 +157,6 @@ impl Command {
     }
 
     /// Returns the class whose sidecar proposed the command, if that is recorded.
-    #[must_use]
     pub fn proposing_class(&self) -> Option<&str> {
         self.extensions.get(name::PROPOSER).map(String::as_str)
     }
@@ -186,7 +177,6 @@ impl Command {
     }
 
     /// Hashes the fields that a retry with the same identity must not change, as the client sent them.
-    #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         if let Some(original) = self.extensions.get(name::ENRICHED).and_then(|hex| Fingerprint::from_hex(hex))
         {
@@ -208,7 +198,6 @@ impl Command {
     }
 
     /// Everything that the fingerprint depends on, for a cheaper hash that is not stored.
-    #[must_use]
     pub fn fingerprint_input(&self) -> impl std::hash::Hash + '_ {
         (self.extensions.get(name::ENRICHED), self.content())
     }

@@ -74,7 +74,6 @@ pub struct AnsweredCommand {
 
 impl AnsweredCommand {
     /// Combines the fields, in their order.
-    #[must_use]
     pub fn new(
         position: Position,
         response: ResponseFingerprint,
@@ -90,19 +89,16 @@ impl ResponseFingerprint {
     pub const NONE: Self = Self(0);
 
     /// Combines a status with the start of a body's hash.
-    #[must_use]
     pub fn new(status: u16, body: [u8; 2]) -> Self {
         Self(u32::from(status) << 16 | u32::from(u16::from_be_bytes(body)))
     }
 
     /// The response's status.
-    #[must_use]
     pub fn status(self) -> u16 {
         (self.0 >> 16) as u16
     }
 
     /// The start of the body's hash.
-    #[must_use]
     pub fn body(self) -> u16 {
         self.0 as u16
     }
@@ -110,7 +106,6 @@ impl ResponseFingerprint {
 
 impl Comparison {
     /// Returns whether there is nothing to report.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -127,14 +122,12 @@ impl Comparison {
 
 impl Responses {
     /// The fingerprint at `position`, if there is one.
-    #[must_use]
     pub fn at(&self, position: Position) -> Option<ResponseFingerprint> {
         let index = usize::try_from(position.0.checked_sub(self.first.0)?).ok()?;
         self.fingerprints.get(index).copied().filter(|found| *found != ResponseFingerprint::NONE)
     }
 
     /// The first position at which both have a fingerprint and those differ.
-    #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<Position> {
         let end = |side: &Self| side.first.0.saturating_add(side.fingerprints.len() as u64);
         let shared = self.first.0.max(other.first.0)..end(self).min(end(other));

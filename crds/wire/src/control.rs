@@ -44,7 +44,6 @@ const SNAPSHOT: &str = "snapshot";
 
 impl Control {
     /// Returns the kind as it appears in the record's type.
-    #[must_use]
     pub fn kind(&self) -> &str {
         match self {
             Self::Settings(_) => SETTINGS,
@@ -70,7 +69,6 @@ impl Control {
     }
 
     /// Decodes a control entry. Invalid input yields [`Control::Unknown`].
-    #[must_use]
     pub fn decode(kind: &str, value: &[u8]) -> Self {
         if value.len() > MAX_VALUE {
             return Self::unknown(

@@ -27,7 +27,6 @@ pub const MAX_MEMBER: usize = 256;
 pub const MAX_COUNT: u64 = (1 << 53) - 1;
 
 /// Returns whether `name` can name a counter or a set.
-#[must_use]
 pub fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
     (1..=MAX_NAME).contains(&name.len()) && name.bytes().all(allowed)
@@ -97,19 +96,16 @@ impl Fields {
     }
 
     /// The value of a counter.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.0.values().fold(0, |total, shard| total.saturating_add(*shard))
     }
 
     /// The members of a set: those with an addition that no removal has observed.
-    #[must_use]
     pub fn members(&self) -> BTreeSet<&str> {
         self.live_additions(None).map(|(_, member, _)| member).collect()
     }
 
     /// Returns whether a set contains `member`.
-    #[must_use]
     pub fn contains(&self, member: &str) -> bool {
         self.live_additions(Some(member)).next().is_some()
     }
@@ -238,7 +234,6 @@ impl Shards {
     }
 
     /// The value of every counter and set.
-    #[must_use]
     pub fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for (ObjectId { kind, name }, fields) in &self.0 {

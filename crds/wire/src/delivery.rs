@@ -42,7 +42,6 @@ pub struct Place<'a> {
 /// Builds the headers for a POST of `command` to an `apply` endpoint.
 ///
 /// All CloudEvents attributes are included. A record without an ID or source gets its derived identity.
-#[must_use]
 pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
     let mut out = Builder::with_request_headers(command);
     let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
@@ -65,7 +64,6 @@ pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -
 
 /// Builds the headers for a replicated request: the original headers plus the command's identity and log
 /// metadata.
-#[must_use]
 pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
     let mut out = Builder::with_request_headers(command);
     out.insert_encoded(&CE_ID, &identity.id);
@@ -74,13 +72,11 @@ pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_
 }
 
 /// Encodes the value of a CloudEvents attribute for an HTTP header.
-#[must_use]
 pub fn encode_attribute(value: &str) -> Cow<'_, str> {
     utf8_percent_encode(value, PERCENT_ENCODED).into()
 }
 
 /// Formats log time as RFC 3339 in UTC, with milliseconds.
-#[must_use]
 pub fn format_time(milliseconds: i64) -> String {
     display_time(milliseconds).to_string()
 }
@@ -91,7 +87,6 @@ fn display_time(milliseconds: i64) -> impl Display {
 }
 
 /// Parses the output of [`format_time`] into milliseconds since the Unix epoch.
-#[must_use]
 pub fn parse_time(text: &str) -> Option<i64> {
     text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond)
 }

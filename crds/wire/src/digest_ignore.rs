@@ -8,7 +8,6 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 /// Returns whether `text` is a JSON pointer to something within a document.
-#[must_use]
 pub fn is_pointer(text: &str) -> bool {
     text.starts_with('/') && text.split('~').skip(1).all(|rest| rest.starts_with(['0', '1']))
 }
@@ -26,7 +25,6 @@ pub fn is_pointer(text: &str) -> bool {
 /// assert_eq!(fast, remove(br#"{"orders":[{"id":1,"ms":250}]}"#, &ignored));
 /// assert_ne!(fast, remove(br#"{"orders":[{"id":2,"ms":3}]}"#, &ignored));
 /// ```
-#[must_use]
 pub fn remove<'a>(body: &'a [u8], pointers: &[String]) -> Cow<'a, [u8]> {
     if pointers.is_empty() {
         return Cow::Borrowed(body);

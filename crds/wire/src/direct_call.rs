@@ -96,7 +96,6 @@ pub enum Kind<'a> {
 impl DirectCall {
     /// Parses the hook's line `SCHEME HOST PORT METHOD PATH`. The application can write anything there, and the host
     /// becomes part of a command line.
-    #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         let mut fields = line.trim().splitn(4, ' ');
         let scheme = fields.next().filter(|scheme| ["http", "https", TCP].contains(scheme))?;
@@ -114,13 +113,11 @@ impl DirectCall {
     }
 
     /// `HOST:PORT`, as in `allowDirect`.
-    #[must_use]
     pub fn address(&self) -> String {
         format!("{}:{}", self.url_host(), self.port)
     }
 
     /// `SCHEME://HOST[:PORT]`, if a covered HTTP client made the call. Only then can the hook route it.
-    #[must_use]
     pub fn origin(&self) -> Option<String> {
         match (self.scheme.as_str(), self.port) {
             ("http", 80) | ("https", 443) => Some(format!("{}://{}", self.scheme, self.url_host())),
@@ -134,19 +131,16 @@ impl DirectCall {
     }
 
     /// Whether the call goes to the caller's own machine or pod.
-    #[must_use]
     pub fn is_loopback(&self) -> bool {
         is_loopback(&self.host)
     }
 
     /// Whether the call names this host, in any case, and this port.
-    #[must_use]
     pub fn names(&self, host: &str, port: u16) -> bool {
         self.port == port && self.host.eq_ignore_ascii_case(unbracketed(host))
     }
 
     /// Whether `address`, which is `HOST:PORT`, accepts the call. All loopback names count as one host.
-    #[must_use]
     pub fn is_accepted_by(&self, address: &str) -> bool {
         let Some((host, port)) = address.rsplit_once(':') else { return false };
         let Ok(port) = port.parse() else { return false };
@@ -154,7 +148,6 @@ impl DirectCall {
     }
 
     /// Classifies the call.
-    #[must_use]
     pub fn kind(&self) -> Kind<'_> {
         let host = self.host.trim_end_matches('.');
         let is_cached = CACHED_HOSTS.iter().any(|pattern| match pattern.split_once('*') {
@@ -171,7 +164,6 @@ impl DirectCall {
     }
 
     /// Why the hook has not routed a call to the address of `match_url`, as a sentence.
-    #[must_use]
     pub fn explain_miss(&self, upstream: &str, match_url: &str) -> String {
         let cause = match self.origin() {
             None => "an upgrade, such as a WebSocket, or comes from a client that the hook does not cover",

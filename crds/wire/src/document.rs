@@ -185,7 +185,6 @@ pub enum Order<'a> {
 
 impl Order<'_> {
     /// Returns the name shown in the engine's status.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
             Self::Kafka(_) => "kafka",
@@ -196,7 +195,7 @@ impl Order<'_> {
 }
 
 /// Kafka connection settings and topic names.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Kafka {
     /// At least one `host:port`.
@@ -241,7 +240,6 @@ pub mod file {
     pub const ISSUER: &str = "issuer-ca.crt";
 
     /// Returns the name of the file with a class's extra delivery headers, as a JSON object.
-    #[must_use]
     pub fn deliver_headers(class: &str) -> String {
         format!("deliver-headers-{class}.json")
     }
@@ -345,7 +343,6 @@ fn default_state_check_ms() -> u64 {
 
 impl StateCheck {
     /// Returns whether the path can be requested and the interval is at least one second.
-    #[must_use]
     pub fn is_valid(&self) -> bool {
         crate::path::is_target(&self.path) && self.every_ms >= 1000
     }
@@ -402,7 +399,6 @@ impl Document {
     }
 
     /// Looks up a class by name. Without a name, returns the only class if there is exactly one.
-    #[must_use]
     pub fn class(&self, name: Option<&str>) -> Option<&Class> {
         match (name, self.classes.as_slice()) {
             (None, [only]) => Some(only),
@@ -412,13 +408,11 @@ impl Document {
     }
 
     /// The position of the log's first entry, if the engine starts from an export and that is known.
-    #[must_use]
     pub fn first_position(&self) -> Option<Position> {
         self.import.as_ref()?.first_position
     }
 
     /// Returns the backend. `None` only for a configuration that [`Document::read`] rejects.
-    #[must_use]
     pub fn order(&self) -> Option<Order<'_>> {
         let group = self.group.as_ref().map(Order::Group);
         group.or(self.kafka.as_ref().map(Order::Kafka)).or(self.pulsar.as_ref().map(Order::Pulsar))
@@ -458,7 +452,6 @@ impl Document {
     }
 
     /// Returns whether `settings` from a log belong to this engine and cluster.
-    #[must_use]
     pub fn owns(&self, settings: &Settings) -> bool {
         settings.engine == self.engine && settings.cluster == self.cluster
     }

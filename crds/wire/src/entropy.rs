@@ -23,7 +23,6 @@ impl EntropyKey {
     ///
     /// # Panics
     /// If the operating system has no source of randomness.
-    #[must_use]
     pub fn random() -> Self {
         let mut key = [0; 32];
         getrandom::getrandom(&mut key).expect("the operating system provides randomness");
@@ -31,7 +30,6 @@ impl EntropyKey {
     }
 
     /// The entropy of the command at `position`, as 64 hexadecimal digits. This derivation is a stored format.
-    #[must_use]
     pub fn entropy(&self, incarnation: &Incarnation, position: Position) -> String {
         #[expect(clippy::missing_panics_doc, reason = "HMAC accepts a key of any length")]
         let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("any length is valid");

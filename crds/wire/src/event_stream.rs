@@ -3,14 +3,12 @@
 //! this needs a new protocol level.
 
 /// Whether a `Content-Type` is that of server-sent events.
-#[must_use]
 pub fn is_event_stream(content_type: &[u8]) -> bool {
     let media = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
     media.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
 }
 
 /// Returns `body` without the lines that a client ignores: comments, and blank lines that end no event.
-#[must_use]
 pub fn without_comments(mut body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(body.len());
     let mut is_in_event = false;

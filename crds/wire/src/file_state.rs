@@ -19,13 +19,11 @@ use crate::shown::truncate;
 pub const VOLUME: &str = "volume";
 
 /// Whether files are checked under load if only their interval is configured.
-#[must_use]
 pub fn implies_under_load(every_ms: u64) -> bool {
     every_ms == 1000
 }
 
 /// Why `path` cannot be an entry of `snapshot.volume.exclude`, as words that follow it.
-#[must_use]
 pub fn exclusion_error(path: &str) -> Option<&'static str> {
     let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
     if !path.starts_with('/') {
@@ -59,13 +57,11 @@ pub struct Part {
 
 impl Part {
     /// Combines the fields, in their order.
-    #[must_use]
     pub fn new(file: String, table: Option<String>) -> Self {
         Self { file, table }
     }
 
     /// The entry of `app.stateCheckIgnore` that leaves this part out, or only one `column` of it.
-    #[must_use]
     pub fn pointer(&self, column: Option<&str>) -> String {
         let segments = self.file.split_terminator('/').chain(self.table.as_deref()).chain(column);
         segments.map(|segment| format!("/{}", segment.replace('~', "~0").replace('/', "~1"))).collect()
@@ -93,7 +89,6 @@ impl fmt::Display for Part {
 }
 
 /// Encodes the hash of all files, and as many `parts` as fit.
-#[must_use]
 pub fn encode(total: u128, parts: &[(Part, u32)]) -> String {
     let mut text = format!("{total:032x}");
     for (Part { file, table }, hash) in parts {
@@ -109,13 +104,11 @@ pub fn encode(total: u128, parts: &[(Part, u32)]) -> String {
 }
 
 /// The hash of any state check, without its parts.
-#[must_use]
 pub fn total(hash: &str) -> &str {
     hash.split(' ').next().unwrap_or_default()
 }
 
 /// The parts that differ among these results, or that only some of them have.
-#[must_use]
 pub fn differing_parts(hashes: &[&str]) -> Vec<Part> {
     let entries: Vec<BTreeSet<&str>> = hashes.iter().map(|hash| hash.split(' ').skip(1).collect()).collect();
     let differing =
@@ -125,7 +118,6 @@ pub fn differing_parts(hashes: &[&str]) -> Vec<Part> {
 }
 
 /// Names the first of the [`differing_parts`] for a message.
-#[must_use]
 pub fn describe(parts: &[Part]) -> String {
     let names: Vec<String> = parts.iter().take(MAX_DESCRIBED_PARTS).map(Part::to_string).collect();
     match parts.len() - names.len() {

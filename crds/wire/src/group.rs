@@ -12,7 +12,7 @@ use crate::position::{EngineName, Incarnation, Position};
 /// reused.
 ///
 /// Serialized as 16 hexadecimal digits, because some JSON parsers cannot represent 64-bit integers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
 impl MemberId {
@@ -77,19 +77,16 @@ pub struct Genesis {
 
 impl Genesis {
     /// Converts a Raft index to a position.
-    #[must_use]
     pub fn position(&self, index: u64) -> Position {
         ancestor::position(self.base, &self.ancestors, index)
     }
 
     /// Returns the epoch that this one replaced.
-    #[must_use]
     pub fn parent(&self) -> Option<&Ancestor> {
         self.ancestors.last()
     }
 
     /// Returns whether `incarnation` is an ancestor of this epoch.
-    #[must_use]
     pub fn descends_from(&self, incarnation: &Incarnation) -> bool {
         self.ancestors.iter().any(|ancestor| ancestor.incarnation == *incarnation)
     }
@@ -132,7 +129,6 @@ pub enum Durability {
 
 /// Returns the Kafka transactional ID with which an epoch publishes decisions. The newest producer with this
 /// ID fences the others.
-#[must_use]
 pub fn transactional_id(engine: &EngineName, incarnation: &Incarnation) -> String {
     format!("decree.{}.{}.{incarnation}", engine.namespace, engine.name)
 }

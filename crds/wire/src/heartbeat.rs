@@ -157,7 +157,6 @@ impl Heartbeat {
     }
 
     /// Whether the agent applies commands for its class. Without handovers, every agent does.
-    #[must_use]
     pub fn is_active(&self) -> bool {
         self.rollout.as_ref().is_none_or(|report| report.role == Role::Active)
     }
@@ -243,7 +242,6 @@ pub struct SkipFacts {
 
 impl SkipFacts {
     /// Returns whether there is nothing to report.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -441,31 +439,9 @@ mod tests {
             uid: "u".into(),
             class: "opa".into(),
             sequence: 1,
-            incarnation: None,
-            position: None,
-            head: None,
-            lag: None,
-            lag_ms: None,
-            digest: None,
             version: 1,
-            state: State::Waiting,
-            ready: false,
             troubles,
-            calls_for: None,
-            in_doubt: None,
-            poisoned: None,
-            withheld: None,
-            rebuild: None,
-            build: String::new(),
-            isolated: false,
-            snapshot: None,
-            snapshotting: false,
-            delivery_ms: None,
-            refused: None,
-            comparison: Default::default(),
-            skip: SkipFacts::default(),
-            rollout: None,
-            subscriptions: vec![],
+            ..Heartbeat::default()
         }
     }
 

@@ -200,7 +200,6 @@ pub enum Capability {
 
 impl Capability {
     /// The generator that introduces it.
-    #[must_use]
     pub const fn first_generator(self) -> u32 {
         match self {
             Self::TaskEntropy => GENERATOR_2,
@@ -213,7 +212,6 @@ impl Capability {
     }
 
     /// Whether `generator` has it.
-    #[must_use]
     pub const fn is_in(self, generator: u32) -> bool {
         generator >= self.first_generator()
     }
@@ -224,7 +222,6 @@ impl Capability {
 ///
 /// While a generator waits for its level, the class gets the newest earlier one. Generator 1 is kept only below the level
 /// of generator 2, because it cannot be combined with keys.
-#[must_use]
 pub fn choose_generator(named: Option<u32>, current: Option<u32>, level: u32) -> u32 {
     let wanted = named.or(current).unwrap_or(DEFAULT_GENERATOR);
     let candidates = GENERATOR_2..=wanted.clamp(GENERATOR_2, DEFAULT_GENERATOR);
@@ -232,7 +229,6 @@ pub fn choose_generator(named: Option<u32>, current: Option<u32>, level: u32) ->
 }
 
 /// Whether settings at this protocol `level` can name `generator`.
-#[must_use]
 pub(crate) fn is_valid_generator(generator: u32, level: u32) -> bool {
     match generator {
         GENERATOR => true,
@@ -250,7 +246,6 @@ pub(crate) fn is_valid_generator(generator: u32, level: u32) -> bool {
 /// With keys, 3 replaces 2. It has the same values, but a hook does not assume that commands arrive one at a time.
 /// The choice depends only on the log, so a serial replay follows the same rules as an overlapping delivery.
 /// Later generators never make that assumption.
-#[must_use]
 pub fn command_generator(configured: u32, has_keys: bool) -> u32 {
     if has_keys && Capability::TaskEntropy.is_in(configured) {
         configured.max(Capability::Overlap.first_generator())
@@ -261,13 +256,11 @@ pub fn command_generator(configured: u32, has_keys: bool) -> u32 {
 
 /// The value of a command's [entropy attribute](crate::attributes::name::ENTROPY), which snapshots store:
 /// `GENERATOR:ENTROPY`, or only the entropy for generator 1.
-#[must_use]
 pub fn encode_entropy(generator: u32, entropy: String) -> String {
     if generator == GENERATOR { entropy } else { format!("{generator}:{entropy}") }
 }
 
 /// The generator and the entropy in a result of [`encode_entropy`].
-#[must_use]
 pub fn decode_entropy(attribute: &str) -> Option<(u32, &str)> {
     match attribute.split_once(':') {
         Some((generator, entropy)) => Some((generator.parse().ok()?, entropy)),
@@ -288,7 +281,6 @@ pub enum Runtime {
 
 impl Runtime {
     /// The environment variable that loads the hook.
-    #[must_use]
     pub fn variable(self) -> &'static str {
         match self {
             Self::Python => "PYTHONPATH",
@@ -298,7 +290,6 @@ impl Runtime {
     }
 
     /// The value of [`Self::variable`] that loads the hook in `directory` and keeps the `existing` value.
-    #[must_use]
     pub fn value(self, directory: &str, existing: &str) -> String {
         let (entry, separator) = match self {
             Self::Python => (format!("{directory}/python"), ':'),
@@ -313,7 +304,6 @@ impl Runtime {
     }
 
     /// Further variables, with the values that they get unless they are already set.
-    #[must_use]
     pub fn defaults(self) -> &'static [(&'static str, &'static str)] {
         match self {
             // The order of a set of strings depends on it.

@@ -13,7 +13,6 @@ const MAX_DEPTH: usize = 32;
 ///
 /// The body is a JSON document, or has one on each line, as in JSON Lines and after the `data:` of an event stream.
 /// Numbers, strings, the order of array items and the order of fields with the same name stay as they are.
-#[must_use]
 pub fn sorted(body: &[u8]) -> Option<Vec<u8>> {
     let mut has_json = false;
     let out = rewrite_documents(body, |document, out| {

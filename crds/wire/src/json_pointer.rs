@@ -18,19 +18,16 @@ pub fn segments(pointer: &str) -> impl Iterator<Item = String> {
 
 /// A member's name as the most lenient parsers compare it. Go ignores case, and takes `ſ` for `s`. Some C libraries
 /// stop at a NUL.
-#[must_use]
 pub fn fold(name: &str) -> String {
     name.split('\0').next().unwrap_or_default().to_uppercase().to_lowercase()
 }
 
 /// Parses a body that is exactly one JSON object. An array may be a batch of requests.
-#[must_use]
 pub fn parse_object(body: &[u8]) -> Option<&RawValue> {
     serde_json::from_slice(body).ok().filter(|document: &&RawValue| document.get().starts_with('{'))
 }
 
 /// The value at `pointer`. Returns `None` if an object on the way has members that some parser takes for duplicates.
-#[must_use]
 pub fn value_at<'a>(document: &'a RawValue, pointer: &str) -> Option<&'a RawValue> {
     find(document, pointer, Siblings::AllDistinct).ok()
 }

@@ -38,7 +38,6 @@ pub struct Key(u64);
 
 impl Key {
     /// The key that protocol level 13 gives a value from any source, or `None` if the value is empty or ambiguous.
-    #[must_use]
     pub fn of(value: &str) -> Option<Self> {
         Self::of_value(value, Extraction::Level13).ok()
     }
@@ -97,13 +96,11 @@ pub enum KeySource {
 
 impl Concurrency {
     /// Settings without rules.
-    #[must_use]
     pub fn new(limit: u32) -> Self {
         Self { limit, rules: Vec::new(), any_script: false }
     }
 
     /// By how much the limit exceeds [`BASE_CONCURRENCY`].
-    #[must_use]
     pub fn extra(&self) -> u32 {
         self.limit.saturating_sub(BASE_CONCURRENCY)
     }
@@ -111,7 +108,6 @@ impl Concurrency {
     /// The key of `command`, or `None` if it must run alone.
     ///
     /// A class with rules ignores [`PARTITION_KEY`], which may describe the state of another class.
-    #[must_use]
     pub fn key_of(&self, command: &Command) -> Option<Key> {
         self.try_key_of(command).ok()
     }
@@ -138,7 +134,6 @@ impl Concurrency {
     ///
     /// Rules name the methods that write, so the first rule for the path decides, whatever its methods. A write to
     /// the same path with another method must have the same key, or none.
-    #[must_use]
     pub fn key_of_read(&self, target: &str, headers: &HeaderMap) -> Option<Key> {
         let message = Message::of_read(target, headers, self.extraction());
         if self.rules.is_empty() {
@@ -188,7 +183,6 @@ impl Concurrency {
 
 impl KeyRule {
     /// A rule for these methods under `path_prefix`.
-    #[must_use]
     pub fn new(methods: Vec<String>, path_prefix: String, key: Option<KeySource>) -> Self {
         Self { methods, path_prefix, key }
     }

@@ -67,7 +67,6 @@ pub enum LogCapability {
 
 impl LogCapability {
     /// The protocol level that introduces it.
-    #[must_use]
     pub const fn first_level(self) -> u32 {
         match self {
             Self::Totals => 3,
@@ -87,7 +86,6 @@ impl LogCapability {
     }
 
     /// Whether a log at `level` has it. See also [`Settings::has`](crate::settings::Settings::has).
-    #[must_use]
     pub const fn is_in(self, level: u32) -> bool {
         level >= self.first_level()
     }

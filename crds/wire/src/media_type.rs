@@ -4,7 +4,6 @@
 pub(crate) const STRUCTURED: &str = "application/cloudevents+json";
 
 /// Returns whether a content type is that of an HTML form, whose body can override the request's method.
-#[must_use]
 pub fn is_form(content_type: &[u8]) -> bool {
     let starts_with = |media: &str| {
         content_type.get(..media.len()).is_some_and(|start| start.eq_ignore_ascii_case(media.as_bytes()))

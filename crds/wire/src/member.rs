@@ -62,7 +62,7 @@ pub mod path {
 }
 
 /// A sidecar's own Raft status and its view of the group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
     /// The sidecar's [`crate::PROTOCOL_LEVEL`].
@@ -124,9 +124,10 @@ pub struct Timings {
 }
 
 /// A sidecar's Raft role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// Not in the group: its log is empty, or it was removed.
+    #[default]
     Outside,
     /// Replicates the log but does not vote.
     Learner,

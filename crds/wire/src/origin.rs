@@ -35,7 +35,6 @@ pub struct Origin {
 
 impl Origin {
     /// The origin of a history that began in `engine`, before anything was imported.
-    #[must_use]
     pub fn new(engine: EngineName) -> Self {
         Self { engine, epochs: Vec::new(), gaps: Vec::new(), skipped: Vec::new(), accepted_replay: None }
     }
@@ -52,7 +51,6 @@ impl Origin {
     }
 
     /// Returns whether `position` lies in a gap.
-    #[must_use]
     pub fn is_in_gap(&self, position: Position) -> bool {
         self.gaps.iter().any(|gap| gap.contains(&position))
     }

@@ -18,13 +18,11 @@ pub struct Paced {
 
 impl Paced {
     /// Returns whether the configured intervals apply.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// The entry for a heartbeat's troubles, unless the configured intervals apply.
-    #[must_use]
     pub fn report(&self) -> Option<Trouble> {
         let seconds = |interval_ms: u64| interval_ms.div_ceil(1000);
         let intervals = match (self.snapshot_ms.map(seconds), self.check_ms.map(seconds)) {

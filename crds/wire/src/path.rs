@@ -2,14 +2,12 @@
 
 /// Returns whether `path` starts with `prefix` at a segment boundary. `/v1` matches `/v1/`, since many
 /// servers treat them alike.
-#[must_use]
 pub fn is_under(prefix: &str, path: &str) -> bool {
     rest(prefix, path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Like [`is_under`], but also matches if punctuation follows the prefix, as in `/v1.json`, `/v1:import` and
 /// `/v1(5)`. Some servers route these to the same handler.
-#[must_use]
 pub fn may_be_under(prefix: &str, path: &str) -> bool {
     let continues_segment = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '~' | '%');
     rest(prefix, path).is_some_and(|rest| !rest.starts_with(continues_segment))

@@ -19,7 +19,6 @@ const CATCH_ALL: [&str; 4] = ["*", "**", ".*", "(.*)"];
 /// assert!(may_match("/users/{id}/orders", "/users/7/orders/12"));
 /// assert!(!may_match("/users/{id}/orders", "/users/7/profile"));
 /// ```
-#[must_use]
 pub fn may_match(pattern: &str, path: &str) -> bool {
     let head = literal_head(pattern);
     if plain_prefix(pattern).is_some() {
@@ -36,7 +35,6 @@ pub fn may_match(pattern: &str, path: &str) -> bool {
 }
 
 /// Returns whether `path` is under `pattern` beyond doubt: each segment is equal, or matches a parameter.
-#[must_use]
 pub fn surely_matches(pattern: &str, path: &str) -> bool {
     let mut sent = path.split('/');
     plain_prefix(pattern).unwrap_or(pattern).trim_end_matches('/').split('/').all(|segment| {
@@ -51,7 +49,6 @@ pub(crate) fn can_surely_match(pattern: &str) -> bool {
 }
 
 /// Returns the prefix without wildcards that `pattern` stands for, if there is one: `/v1/` for `/v1/*`.
-#[must_use]
 pub fn plain_prefix(pattern: &str) -> Option<&str> {
     let head = literal_head(pattern);
     let rest = &pattern[head.len()..];
@@ -59,7 +56,6 @@ pub fn plain_prefix(pattern: &str) -> Option<&str> {
 }
 
 /// Returns `pattern` up to its first segment with a wildcard.
-#[must_use]
 pub fn literal_head(pattern: &str) -> &str {
     let literal = pattern.split_inclusive('/').take_while(|segment| !has_wildcard(segment));
     &pattern[..literal.map(str::len).sum()]

@@ -19,7 +19,6 @@ pub const RESTORE_CONTAINER: &str = "decree-restore";
 pub const LOG_OUTPUT_BYTES: u64 = 64 << 20;
 
 /// Returns the bytes that an ephemeral storage limit leaves for the sidecar's state: at least half of it.
-#[must_use]
 pub fn state_share(limit: u64) -> u64 {
     limit.saturating_sub(LOG_OUTPUT_BYTES).max(limit / 2)
 }
@@ -33,7 +32,6 @@ pub const MEMORY_PER_COMMAND: u64 = 384 << 10;
 const BODY_COPIES: u64 = 24;
 
 /// The memory that a sidecar needs beyond [`BASE_MEMORY`] for bodies of up to `max_body` bytes.
-#[must_use]
 pub fn memory_for_bodies(max_body: usize) -> u64 {
     if max_body > crate::document::proxy::DEFAULT_MAX_BODY { BODY_COPIES * max_body as u64 } else { 0 }
 }
@@ -56,7 +54,6 @@ pub mod port {
     pub const ALL: [u16; 4] = [API, HEALTH, REPLICATE, PEERS];
 
     /// Returns the wildcard address for `port`: dual-stack, or IPv4 if the kernel has no IPv6.
-    #[must_use]
     pub fn wildcard_address(port: u16) -> SocketAddr {
         if UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok() {
             (Ipv6Addr::UNSPECIFIED, port).into()

@@ -28,7 +28,7 @@ impl fmt::Display for Position {
 /// The ID of a log epoch: the Kafka topic ID, or the ID in a group's genesis.
 ///
 /// A log that is deleted and recreated keeps its name but gets a new incarnation.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub String);
 
@@ -57,7 +57,6 @@ impl fmt::Display for EngineName {
 ///
 /// It is the first eight bytes (big endian) of SHA-256 over the incarnation, a zero byte and the big-endian
 /// position.
-#[must_use]
 pub fn seed(incarnation: &Incarnation, position: Position) -> u64 {
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     hash.update(incarnation.0.as_bytes());

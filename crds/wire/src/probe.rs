@@ -34,7 +34,6 @@ impl Restart {
     pub const ALL: [Self; 2] = [Self::Container, Self::Pod];
 
     /// Returns the value used in the environment variable.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Container => "Container",

@@ -86,7 +86,6 @@ pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> 
 
 /// Returns the `traceparent` and `tracestate` headers. Repeated `tracestate` headers are combined in order, as
 /// W3C Trace Context requires.
-#[must_use]
 pub fn trace_context(headers: &HeaderMap) -> (Option<String>, Option<String>) {
     let parent = headers.get(&TRACEPARENT).and_then(|value| value.to_str().ok());
     let values = headers.get_all(&TRACESTATE).iter().filter_map(|value| value.to_str().ok());

@@ -38,7 +38,6 @@ pub struct ReceiveRule {
 
 impl Receive {
     /// Returns whether `command` has one of the types, or matches one of the rules.
-    #[must_use]
     pub fn selects(&self, command: &Command) -> bool {
         let request =
             command.request.as_ref().map(|request| (request.method.as_str(), request.target.as_str()));
@@ -47,7 +46,6 @@ impl Receive {
     }
 
     /// Like [`Self::selects`], for a command's type and its request's method and target.
-    #[must_use]
     pub fn matches(&self, kind: &str, request: Option<(&str, &str)>) -> bool {
         if self.types.iter().any(|listed| listed == kind) {
             return true;

@@ -68,7 +68,6 @@ pub struct Record {
 /// let Body::Command(decoded) = decode(&record) else { panic!("not a command") };
 /// assert_eq!(decoded.id, command.id);
 /// ```
-#[must_use]
 pub fn encode_command(command: &Command) -> Record {
     let mut headers = Vec::with_capacity(12);
     // The values share one allocation, if they fit.
@@ -137,7 +136,6 @@ pub const CONTROL_SOURCE: &str = "/decree/control";
 
 /// The headers that make the result of [`encode_control`] a valid CloudEvent. They are added only on the way to
 /// Kafka, and replicas ignore them.
-#[must_use]
 pub fn event_identity(source: &str, id: &str) -> Headers {
     let mut out = Writer(Vec::with_capacity(2));
     out.attribute(name::ID, Some(copied(id)));
@@ -146,7 +144,6 @@ pub fn event_identity(source: &str, id: &str) -> Headers {
 }
 
 /// The headers of a CloudEvent with a JSON value.
-#[must_use]
 pub fn json_event(kind: &str, source: &str, id: &str) -> Headers {
     let mut out = Writer(event_identity(source, id));
     out.attribute(name::SPECVERSION, Some(SPEC_VERSION));
@@ -178,13 +175,11 @@ impl Writer {
 /// Decodes an untrusted record. Total and deterministic: an invalid record is void in every replica.
 ///
 /// This decodes at [`crate::PROTOCOL_LEVEL`]. A replica must pass the result to [`restrict_to_level`].
-#[must_use]
 pub fn decode(record: &Record) -> Body {
     decode_parts(record.value.as_ref(), &record.headers)
 }
 
 /// Like [`decode`], for a caller that borrows the headers' names.
-#[must_use]
 pub fn decode_parts(value: Option<&Bytes>, headers: &[(impl AsRef<str>, Option<Bytes>)]) -> Body {
     read(value, headers).unwrap_or_else(Body::Void)
 }

@@ -71,7 +71,6 @@ impl FromStr for Resync {
 }
 
 /// Which of the other pods gives up its state to load the snapshot first. Each comes with whether it serves requests.
-#[must_use]
 pub fn choose_verifier<'a>(pods: impl IntoIterator<Item = (&'a str, bool)>) -> Option<&'a str> {
     pods.into_iter().max_by_key(|(name, is_serving)| (!is_serving, *name)).map(|(name, _)| name)
 }

@@ -14,7 +14,6 @@ pub(crate) const MAX_REVISION: usize = 253;
 const DEFAULT_TIMEOUT_MS: u64 = 120_000;
 
 /// Whether a user may give a revision this name.
-#[must_use]
 pub fn is_revision(name: &str) -> bool {
     (1..=MAX_REVISION).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
 }

@@ -41,13 +41,11 @@ pub struct Schedule {
 
 impl Schedule {
     /// Returns a message for each validation error. Each begins with the name of a field in the engine's spec.
-    #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         self.timetable.validation_error().into_iter().chain(self.request_validation_errors()).collect()
     }
 
     /// The validation errors that are not about the timetable.
-    #[must_use]
     pub fn request_validation_errors(&self) -> Vec<String> {
         let body = self.body.as_deref().and_then(|body| match serde_json::from_str(body) {
             Ok(serde::de::IgnoredAny) if body.len() <= MAX_BODY => None,
@@ -59,7 +57,6 @@ impl Schedule {
     }
 
     /// Why the request cannot be sent, if it cannot.
-    #[must_use]
     pub fn request_error(&self) -> Option<&'static str> {
         let Self { method, path, .. } = self;
         if http::Method::from_bytes(method.as_bytes()).is_err() || method.eq_ignore_ascii_case("CONNECT") {
@@ -84,7 +81,6 @@ pub struct Timetable {
 
 impl Timetable {
     /// A timetable that has not been validated.
-    #[must_use]
     pub fn new(cron: &str, time_zone: Option<&str>) -> Self {
         Self { cron: cron.to_owned(), time_zone: time_zone.map(str::to_owned) }
     }
@@ -119,7 +115,6 @@ impl Timetable {
     }
 
     /// Where the expression can be parsed, but may not mean what its author intended. Each message begins with `cron`.
-    #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = match Interval::parse(&self.cron) {
             Some(interval) => interval.ok().and_then(Interval::warning).into_iter().collect(),
@@ -156,7 +151,6 @@ enum Rule {
 
 impl DueTimes {
     /// The first due time after `time`. An interval counts from `time`.
-    #[must_use]
     pub fn first_after(&self, time: i64) -> Option<i64> {
         match &self.rule {
             Rule::Cron(cron) => {
@@ -168,7 +162,6 @@ impl DueTimes {
     }
 
     /// The last due time that is not after `time`. For an interval, use [`Self::last_between`].
-    #[must_use]
     pub(crate) fn last_until(&self, time: i64) -> Option<i64> {
         let Rule::Cron(cron) = &self.rule else { return None };
         let found = cron.find_previous_occurrence(&self.whole_second(time)?, true);
@@ -176,7 +169,6 @@ impl DueTimes {
     }
 
     /// The last due time that is not after `time`, but no earlier than the due time `first`.
-    #[must_use]
     pub fn last_between(&self, first: i64, time: i64) -> i64 {
         first.max(match &self.rule {
             Rule::Cron(_) => self.last_until(time).unwrap_or(first),
@@ -185,7 +177,6 @@ impl DueTimes {
     }
 
     /// Whether no time is ever due, as for February 30.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         // A search gives up at the library's last year. Starting 40 years before that keeps it short, and covers every
         // combination of date and weekday.
@@ -193,7 +184,6 @@ impl DueTimes {
     }
 
     /// Formats `time` in the timetable's zone, with a `strftime` format.
-    #[must_use]
     pub fn format(&self, time: i64, format: &str) -> Option<String> {
         Some(self.whole_second(time)?.strftime(format).to_string())
     }
@@ -216,7 +206,6 @@ pub struct Trigger {
 
 impl Trigger {
     /// A trigger that moves `schedule` from the due time `previous` to `due`.
-    #[must_use]
     pub fn new(schedule: &str, previous: i64, due: i64) -> Self {
         Self { schedule: schedule.to_owned(), previous, due }
     }

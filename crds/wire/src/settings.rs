@@ -22,7 +22,7 @@ pub const BASE_LEVEL: u32 = 2;
 /// The value of a `settings` control entry.
 ///
 /// Unknown fields are rejected, because a replica that ignored one could diverge from its peers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Settings {
     /// The engine that owns the log.
@@ -53,31 +53,26 @@ pub struct Settings {
 
 impl Settings {
     /// The log's protocol level.
-    #[must_use]
     pub fn level(&self) -> u32 {
         self.level.unwrap_or(BASE_LEVEL)
     }
 
     /// The lowest level at which these settings are written: their own, but at least [`OLDEST_WRITTEN_LEVEL`].
-    #[must_use]
     pub fn lowest_written_level(&self) -> u32 {
         self.level().max(OLDEST_WRITTEN_LEVEL)
     }
 
     /// Whether the log's protocol level has `capability`.
-    #[must_use]
     pub fn has(&self, capability: LogCapability) -> bool {
         capability.is_in(self.level())
     }
 
     /// The generator of `class`, if it is deterministic.
-    #[must_use]
     pub fn generator(&self, class: &str) -> Option<u32> {
         Some(self.classes.get(class)?.extensions.deterministic.as_ref()?.generator)
     }
 
     /// The settings for totals records, if the log accepts them.
-    #[must_use]
     pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
         if self.has(LogCapability::Totals) { self.totals.as_ref() } else { None }
     }
@@ -94,13 +89,11 @@ impl Settings {
     }
 
     /// Returns whether every new command is void.
-    #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.has(LogCapability::ReadOnly) && self.classes.values().any(|class| class.extensions.read_only)
     }
 
     /// Where the log's earlier entries came from, if they were imported.
-    #[must_use]
     pub fn origin(&self) -> Option<&Origin> {
         self.classes.values().find_map(|class| class.extensions.origin.as_deref())
     }
@@ -114,7 +107,6 @@ impl Settings {
     }
 
     /// The settings of the whole engine that are in effect at the log's level.
-    #[must_use]
     pub fn engine_settings(&self) -> EngineSettings {
         let mut engine = EngineSettings::decode(self.classes.values());
         engine.read_only &= self.has(LogCapability::ReadOnly);
@@ -130,7 +122,6 @@ impl Settings {
     }
 
     /// The first position of the deduplication window at `position`.
-    #[must_use]
     pub fn window_start(&self, position: Position) -> Position {
         match self.origin() {
             Some(origin) => origin.count_back(position, self.dedup.window),
@@ -248,7 +239,6 @@ pub struct Deliver {
 
 impl Deliver {
     /// Returns whether a request can be built from these values.
-    #[must_use]
     pub fn is_valid(&self) -> bool {
         matches!(self.method.as_str(), "PUT" | "POST" | "PATCH")
             && self.path.starts_with('/')
@@ -370,13 +360,11 @@ pub struct ClassExtensions {
 
 impl ClassExtensions {
     /// The pointers that a hash of the volume's files leaves out. For a response, only [`Self::state_ignore`] applies.
-    #[must_use]
     pub fn unhashed(&self) -> Vec<String> {
         self.state_ignore.iter().chain(&self.snapshot_exclude).cloned().collect()
     }
 
     /// Returns whether every setting has its default.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

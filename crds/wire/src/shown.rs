@@ -4,7 +4,6 @@
 const MAX_CHARS: usize = 80;
 
 /// Returns `text`, or its beginning and total size if it is too long.
-#[must_use]
 pub fn truncate(text: &str) -> String {
     match text.char_indices().nth(MAX_CHARS) {
         None => text.to_owned(),
@@ -13,7 +12,6 @@ pub fn truncate(text: &str) -> String {
 }
 
 /// Replaces the segments of a path or a pointer that are numbers or IDs with `*`.
-#[must_use]
 pub fn with_wildcards(path: &str) -> String {
     let varies = |segment: &str| {
         let digits = segment.bytes().filter(u8::is_ascii_digit).count();

@@ -13,7 +13,6 @@ use crate::pattern::may_match;
 const MAX_DECODINGS: usize = 6;
 
 /// Returns every lowercase normalization of `path`, or `None` if it contains `..` or is encoded too many times.
-#[must_use]
 pub fn normalizations(path: &str) -> Option<Vec<String>> {
     let readings = Readings::of(path);
     readings.is_complete.then_some(readings.paths)

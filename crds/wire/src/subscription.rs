@@ -59,13 +59,11 @@ pub struct Subscription {
 
 impl Subscription {
     /// Returns whether the events of `command` are selected, if they have one of the [`Self::types`].
-    #[must_use]
     pub fn selects(&self, command: &Command, status: u16) -> bool {
         self.selects_request(command) && self.selects_status(status)
     }
 
     /// Returns whether `command` has one of the methods and the path prefix.
-    #[must_use]
     pub fn selects_request(&self, command: &Command) -> bool {
         let Some(request) = &command.request else {
             return self.methods.is_empty() && self.path_prefix.is_none();
@@ -78,14 +76,12 @@ impl Subscription {
     }
 
     /// Returns whether a response has one of the statuses.
-    #[must_use]
     pub fn selects_status(&self, status: u16) -> bool {
         self.statuses.is_empty()
             || self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status))
     }
 
     /// Returns a message for each filter that cannot match. It begins with the field's name.
-    #[must_use]
     pub fn filter_errors(&self) -> Vec<&'static str> {
         let prefix = self.path_prefix.as_deref().unwrap_or("/");
         let checks = [
@@ -119,7 +115,6 @@ impl Subscription {
 }
 
 /// Why events cannot be posted to `path`, if they cannot.
-#[must_use]
 pub fn path_error(path: &str) -> Option<&'static str> {
     let is_valid = path.starts_with('/')
         && path.is_ascii()
@@ -129,7 +124,6 @@ pub fn path_error(path: &str) -> Option<&'static str> {
 }
 
 /// Decodes a Standard Webhooks secret: base64, usually after `whsec_`.
-#[must_use]
 pub fn signing_key(secret: &str) -> Option<Vec<u8>> {
     let secret = secret.trim().trim_end_matches('=');
     STANDARD_NO_PAD
@@ -141,7 +135,6 @@ pub fn signing_key(secret: &str) -> Option<Vec<u8>> {
 /// Decodes one secret, or several that are separated by white space or commas.
 ///
 /// Each of several needs its prefix. Otherwise a long key that was wrapped across lines would count as two.
-#[must_use]
 pub fn signing_keys(text: &str) -> Option<Vec<Vec<u8>>> {
     let secrets: Vec<_> =
         text.split(|c: char| c.is_whitespace() || c == ',').filter(|secret| !secret.is_empty()).collect();

@@ -17,7 +17,6 @@ pub struct Treatment<'a> {
 
 impl ClassSettings {
     /// Returns how the outcome of `command` is treated.
-    #[must_use]
     pub fn treatment(&self, command: &Command) -> Treatment<'_> {
         let mut treatment = Treatment { digest: self.digest, final_statuses: &self.final_statuses };
         if self.rules.is_empty() {
@@ -42,7 +41,6 @@ impl ClassSettings {
     }
 
     /// The JSON pointers that the digest leaves out of the response to `command`.
-    #[must_use]
     pub fn ignored_fields(&self, command: &Command) -> &[String] {
         let by_rule = &self.extensions.digest_ignore;
         if by_rule.is_empty() {
@@ -53,7 +51,6 @@ impl ClassSettings {
     }
 
     /// Returns whether nothing waits for the handler of `command` after its response.
-    #[must_use]
     pub fn is_detached(&self, command: &Command) -> bool {
         let Some((hook, request)) = self.extensions.deterministic.as_ref().zip(command.request.as_ref())
         else {
@@ -79,7 +76,6 @@ impl ClassSettings {
     }
 
     /// Returns whether any command contributes to the digest.
-    #[must_use]
     pub fn has_digest(&self) -> bool {
         let rule_digests = self.rules.iter().filter_map(|rule| rule.digest);
         rule_digests.chain([self.digest]).any(|digest| digest != DigestOf::None)

@@ -6,13 +6,11 @@ use crate::attributes::name;
 use crate::command::Command;
 
 /// Returns whether `attribute` consists of lowercase ASCII letters and digits.
-#[must_use]
 pub fn is_valid_name(attribute: &str) -> bool {
     !attribute.is_empty() && attribute.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }
 
 /// Returns whether an event may keep this attribute. A required one is always kept.
-#[must_use]
 pub fn is_valid(attribute: &str, value: &str) -> bool {
     match attribute {
         name::TIME => is_timestamp(value),

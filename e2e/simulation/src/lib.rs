@@ -136,7 +136,6 @@ pub fn run(seed: u64) -> Result<Report, Failure> {
 }
 
 /// Runs `seeds` on all cores, and starts none after `deadline`. Returns the sum of the reports, and the failures.
-#[must_use]
 pub fn run_all(seeds: Range<u64>, deadline: Option<Instant>) -> (Report, Vec<Failure>) {
     let next = AtomicU64::new(seeds.start);
     let results = Mutex::new((Report::default(), Vec::new()));

@@ -32,7 +32,6 @@ impl Usage {
 }
 
 /// Converts KiB to decimal megabytes.
-#[must_use]
 pub fn mb(kib: u64) -> f64 {
     kib as f64 * 1024.0 / 1e6
 }

@@ -60,7 +60,6 @@ pub enum Admission {
 
 impl Admission {
     /// The label value for metrics and logs.
-    #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unchanged(skip) => skip.reason(),

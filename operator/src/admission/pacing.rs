@@ -10,8 +10,6 @@
 //! The alternatives are worse. If halted agents reported ready, clients would reach them. `OnDelete` would break
 //! `kubectl rollout status`, and would not protect existing manifests.
 
-use std::fmt;
-
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
@@ -25,12 +23,6 @@ use crate::kubernetes::workloads::{StatefulPod, controller};
 #[derive(Clone)]
 pub(super) struct Pacer {
     client: Client,
-}
-
-impl fmt::Debug for Pacer {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Pacer").finish_non_exhaustive()
-    }
 }
 
 impl Pacer {

@@ -81,7 +81,6 @@ impl Config {
     }
 
     /// The default sidecar settings, which an engine may override.
-    #[must_use]
     pub fn sidecar(&self, image: String) -> Sidecar {
         let defaults = Sidecar::new(image);
         Sidecar {

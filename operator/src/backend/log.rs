@@ -111,7 +111,6 @@ pub enum Error {
 
 impl Error {
     /// Whether the same call may succeed later.
-    #[must_use]
     pub(crate) fn retryable(&self) -> bool {
         match self {
             Self::Unreachable(_)
@@ -128,7 +127,6 @@ impl Error {
     }
 
     /// Whether the failure is caused by credentials or TLS trust.
-    #[must_use]
     pub(crate) fn is_credential_error(&self) -> bool {
         matches!(
             self,
@@ -137,13 +135,11 @@ impl Error {
     }
 
     /// Whether a failed request to create a topic definitely created none.
-    #[must_use]
     pub(crate) fn created_nothing(&self) -> bool {
         matches!(self, Self::Exists(_) | Self::Unauthorized(_) | Self::Invalid(_))
     }
 
     /// The reason code for conditions, Events and metrics. The Pulsar backend substitutes its own for Kafka's.
-    #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unreachable(_) => "KafkaUnreachable",

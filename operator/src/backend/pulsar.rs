@@ -153,7 +153,6 @@ impl From<decree_pulsar::Error> for Error {
 
 impl Problem {
     /// The problem for a failed Pulsar request by the operator.
-    #[must_use]
     pub fn pulsar(error: &Error) -> Self {
         let (reason, message) = match error {
             Error::Unreachable(detail) | Error::Failed(detail) => (

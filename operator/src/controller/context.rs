@@ -91,18 +91,6 @@ pub struct Stores {
     pub policies: Store<NetworkPolicy>,
 }
 
-impl std::fmt::Debug for Context {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Context").field("clusters", &self.clusters).finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for Stores {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Stores").finish_non_exhaustive()
-    }
-}
-
 impl Stores {
     /// Waits for every store's initial sync. Returns `false` if a watch ended.
     pub(crate) async fn wait_until_synced(&self) -> bool {

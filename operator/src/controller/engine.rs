@@ -31,7 +31,7 @@ use self::plan::Plan;
 use self::plan::rollout::{self, RolloutPlan};
 use crate::controller::cache::quotas::QuotaReport;
 use crate::controller::context::Context;
-use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
+use crate::controller::reconciler::{Error, Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
 use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Problem;
 use crate::model::{removed_spellings, validate};
@@ -44,32 +44,6 @@ const YIELD_DELAY: Duration = Duration::from_millis(500);
 /// Requeue delay after a reconcile that failed with an [`Error`].
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// A failure that aborts a reconcile. All other failures are reported as conditions.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The engine's state could not be read.
-    #[error("failed to fetch the state of engine {0}")]
-    Fetch(EngineName, #[source] Box<fetch::Error>),
-    /// The status or the finalizer could not be written.
-    #[error("failed to write the status of engine {0}")]
-    Status(EngineName, #[source] Box<apply::Error>),
-    /// A round timed out.
-    #[error("reconcile of engine {0} timed out after {ROUND_TIMEOUT:?}")]
-    Late(EngineName),
-}
-
-impl Error {
-    /// The CamelCase reason used in metrics and in the `Ready` condition.
-    #[must_use]
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::Fetch(..) => "FetchFailed",
-            Self::Status(..) => "StatusFailed",
-            Self::Late(_) => "TimedOut",
-        }
-    }
-}
-
 /// Moves one engine toward its desired state and updates its status.
 ///
 /// # Errors
@@ -80,7 +54,6 @@ pub async fn reconcile(object: Arc<DecisionEngine>, context: Arc<Context>) -> Re
         leadership: &context.leads,
         durations: &context.metrics.reconcile_seconds,
         results: &context.metrics.reconciles,
-        reason: Error::reason,
         yield_delay: YIELD_DELAY,
     };
     reconciler.run(reconcile_or_finalize(&object, &name, &context)).await
@@ -92,7 +65,8 @@ async fn reconcile_or_finalize(
     context: &Context,
 ) -> Result<Next, Error> {
     if object.metadata.deletion_timestamp.is_none() && !lifecycle::is_paused(object) {
-        let next = rounds(MAX_ROUNDS, || round(name, context), || Error::Late(name.clone())).await;
+        let next =
+            rounds(MAX_ROUNDS, || round(name, context), || Error::Late(format!("engine {name}"))).await;
         match &next {
             Ok(_) => context.engine_cache().record_success(name),
             // Most failures are transient, so report only the second in a row.
@@ -105,10 +79,10 @@ async fn reconcile_or_finalize(
     }
     let result =
         tokio::time::timeout(ROUND_TIMEOUT, Box::pin(lifecycle::finalize_or_pause(name, context))).await;
-    match result.map_err(|_| Error::Late(name.clone()))? {
+    match result.map_err(|_| Error::Late(format!("engine {name}")))? {
         Ok(Some(delay)) => Ok(Next::Requeue { delay, problem: None }),
         Ok(None) => Ok(Next::AwaitChange),
-        Err(error) => Err(Error::Status(name.clone(), Box::new(error))),
+        Err(error) => Err(Error::Status(format!("engine {name}"), error.into())),
     }
 }
 
@@ -121,14 +95,15 @@ async fn report_failure(name: &EngineName, error: &Error, context: &Context) {
 }
 
 async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
-    let fetched =
-        fetch::fetch(name, context).await.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
+    let fetched = fetch::fetch(name, context)
+        .await
+        .map_err(|error| Error::Fetch(format!("engine {name}"), error.into()))?;
     let Some(mut fetched) = fetched else {
         context.forget(name);
         return Ok(Next::AwaitChange);
     };
     let synced = lifecycle::sync_finalizer(name, &fetched.object, context).await;
-    synced.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+    synced.map_err(|error| Error::Status(format!("engine {name}"), error.into()))?;
     let outdated_spec = removed_spellings::convert(&mut fetched.object);
     let mut remediation = remediate::RemediationResult::default();
     let mut quotas = QuotaReport::default();
@@ -250,7 +225,7 @@ async fn write(
     let suppressed = context.engine_cache().suppresses_status(name, transient, Instant::now());
     if previous != Some(&status) && !suppressed {
         let written = apply::status(name, &fetched.object, &status, context).await;
-        written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+        written.map_err(|error| Error::Status(format!("engine {name}"), error.into()))?;
         if progress_due {
             context.engine_cache().record_progress_write(name, Instant::now());
         }
@@ -295,7 +270,6 @@ fn is_transient(
 }
 
 /// The controller's error policy: logs the error and requeues after a fixed delay.
-#[must_use]
 #[allow(clippy::needless_pass_by_value)] // the controller dictates this signature
 pub(crate) fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Context>) -> Action {
     let cause = causes(error).join(": ");
@@ -304,7 +278,6 @@ pub(crate) fn on_error(object: Arc<DecisionEngine>, error: &Error, _: Arc<Contex
 }
 
 /// The object's namespace and name.
-#[must_use]
 pub(crate) fn name_of<K: Resource>(object: &K) -> EngineName {
     EngineName { namespace: object.namespace().unwrap_or_default(), name: object.name_any() }
 }

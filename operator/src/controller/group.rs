@@ -41,7 +41,7 @@ use crate::backend::raft::step::Plan;
 use crate::backend::raft::view::View;
 use crate::controller::conditions::{find_true, is_true};
 use crate::controller::context::Context;
-use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
+use crate::controller::reconciler::{Error, Next, Reconciler, causes, rounds};
 use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem, Resolution};
 
 /// Maximum rounds per reconcile, after which other groups are reconciled first.
@@ -57,32 +57,6 @@ const REQUEUE_STABLE: Duration = Duration::from_secs(5);
 /// Requeue delay after a failed reconcile.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// A failure that aborts the reconcile. All other problems are reported in the status.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The group's state could not be read.
-    #[error("fetch the state of group {0}")]
-    Fetch(GroupName, #[source] Box<fetch::Error>),
-    /// The status could not be written.
-    #[error("write the status of group {0}")]
-    Status(GroupName, #[source] Box<apply::Error>),
-    /// A round timed out.
-    #[error("reconcile group {0}: timed out after {ROUND_TIMEOUT:?}")]
-    Late(GroupName),
-}
-
-impl Error {
-    /// The label value for metrics.
-    #[must_use]
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::Fetch(..) => "FetchFailed",
-            Self::Status(..) => "StatusFailed",
-            Self::Late(_) => "TimedOut",
-        }
-    }
-}
-
 /// Moves one group toward its desired state and updates its status.
 ///
 /// # Errors
@@ -93,15 +67,16 @@ pub async fn reconcile(object: Arc<ConsensusGroup>, context: Arc<Context>) -> Re
         leadership: &context.leads,
         durations: &context.metrics.group_reconcile_seconds,
         results: &context.metrics.group_reconciles,
-        reason: Error::reason,
         yield_delay: YIELD_DELAY,
     };
-    reconciler.run(rounds(MAX_ROUNDS, || round(&name, &context), || Error::Late(name.clone()))).await
+    reconciler
+        .run(rounds(MAX_ROUNDS, || round(&name, &context), || Error::Late(format!("group {name}"))))
+        .await
 }
 
 async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
     let fetched = fetch::fetch(name, context).await;
-    let fetched = fetched.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
+    let fetched = fetched.map_err(|error| Error::Fetch(format!("group {name}"), error.into()))?;
     let Some(fetched) = fetched else {
         context.group_cache().forget(name);
         return Ok(Next::AwaitChange);
@@ -132,7 +107,7 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
         }
         Ok(valid) => {
             let bound = apply::bind(name, &valid.engine, &fetched, context).await;
-            bound.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+            bound.map_err(|error| Error::Status(format!("group {name}"), error.into()))?;
             context.trigger_reconcile(engine_of(name, &valid));
             return Ok(Next::Repeat);
         }
@@ -231,7 +206,7 @@ async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result
         return Ok(());
     }
     let written = apply::status(name, &paused, context).await;
-    written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+    written.map_err(|error| Error::Status(format!("group {name}"), error.into()))?;
     if let Some(valid) = valid
         && paused.leader != previous.leader
     {
@@ -280,7 +255,7 @@ async fn write(
     let mut pending = events::action_events(&fetched.object, &outcome.applied.told);
     if *previous != status && !is_transient(outcome, previous, &status) {
         let written = apply::status(name, &status, context).await;
-        written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+        written.map_err(|error| Error::Status(format!("group {name}"), error.into()))?;
         if progress_due {
             context.group_cache().record_progress_write(name, Instant::now());
         }
@@ -322,7 +297,6 @@ fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatu
 }
 
 /// Logs a failed reconcile and schedules a retry.
-#[must_use]
 #[allow(clippy::needless_pass_by_value)] // The controller requires this signature.
 pub(crate) fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> Action {
     let cause = causes(error).join(": ");
@@ -331,7 +305,6 @@ pub(crate) fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Contex
 }
 
 /// The group's namespace and name.
-#[must_use]
 pub(crate) fn name_of(object: &ConsensusGroup) -> GroupName {
     GroupName::of(object)
 }

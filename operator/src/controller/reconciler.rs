@@ -13,6 +13,31 @@ use crate::telemetry::metrics::ResultLabel;
 /// Timeout for one round, so that a hung call delays only this object and only for this long.
 pub(super) const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// A failure that aborts the reconcile of the named object. All other failures are reported as conditions.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("failed to fetch the state of {0}")]
+    Fetch(String, #[source] Cause),
+    /// The status or the finalizer could not be written.
+    #[error("failed to write the status of {0}")]
+    Status(String, #[source] Cause),
+    #[error("reconcile of {0} timed out after {ROUND_TIMEOUT:?}")]
+    Late(String),
+}
+
+impl Error {
+    /// The CamelCase reason used in metrics and in the `Ready` condition.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            Self::Fetch(..) => "FetchFailed",
+            Self::Status(..) => "StatusFailed",
+            Self::Late(_) => "TimedOut",
+        }
+    }
+}
+
 /// What to do after a round.
 pub(super) enum Next {
     /// The object is gone, or needs no work until it changes.
@@ -24,19 +49,20 @@ pub(super) enum Next {
 }
 
 /// What differs between the reconcilers' loops.
-pub(super) struct Reconciler<'a, E> {
+pub(super) struct Reconciler<'a> {
     pub(super) leadership: &'a Leadership,
     pub(super) durations: &'a Histogram,
     pub(super) results: &'a Family<ResultLabel, Counter>,
-    /// The metric label for an error.
-    pub(super) reason: fn(&E) -> &'static str,
     /// Requeue delay when the rounds are used up and work remains.
     pub(super) yield_delay: Duration,
 }
 
-impl<E> Reconciler<'_, E> {
+impl Reconciler<'_> {
     /// Runs one reconcile and records its metrics. Abandons it if another operator replica takes over.
-    pub(super) async fn run(self, reconcile: impl Future<Output = Result<Next, E>>) -> Result<Action, E> {
+    pub(super) async fn run(
+        self,
+        reconcile: impl Future<Output = Result<Next, Error>>,
+    ) -> Result<Action, Error> {
         let started = Instant::now();
         let result = tokio::select! {
             biased;
@@ -47,7 +73,7 @@ impl<E> Reconciler<'_, E> {
         let label = match &result {
             Ok(Next::Requeue { problem: Some(reason), .. }) => reason,
             Ok(_) => "ok",
-            Err(error) => (self.reason)(error),
+            Err(error) => error.reason(),
         };
         self.results.get_or_create(&ResultLabel { result: label }).inc();
         Ok(match result? {

@@ -46,15 +46,8 @@ type PublishedEvents = HashMap<Key, Instant>;
 /// minutes.
 type Key = u64;
 
-impl std::fmt::Debug for Events {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Events").finish_non_exhaustive()
-    }
-}
-
 impl Events {
     /// Creates a publisher that names `pod`, if known, as the reporting instance.
-    #[must_use]
     pub fn new(client: Client, pod: Option<String>) -> Self {
         let reporter = Reporter { controller: CONTROLLER.into(), instance: pod };
         let recorder = Recorder::new(client.clone(), reporter.clone());

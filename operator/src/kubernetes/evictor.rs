@@ -47,12 +47,6 @@ pub enum Error {
     Late,
 }
 
-impl std::fmt::Debug for Evictor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Evictor").finish_non_exhaustive()
-    }
-}
-
 impl Evictor {
     /// Creates an evictor with its own API client.
     ///

@@ -7,7 +7,6 @@ use serde_json::json;
 
 /// Returns the patch, or `None` if no change is needed. The patch tests the resource version, so it fails if
 /// the engine has changed since it was read.
-#[must_use]
 pub fn patch(object: &DecisionEngine, add: bool) -> Option<Patch> {
     let finalizers = object.finalizers();
     let index = finalizers.iter().position(|finalizer| finalizer == labels::FINALIZER);

@@ -41,7 +41,6 @@ pub struct Leadership {
 impl Leadership {
     /// Whether this process is the leader. Turns false at the renew deadline, even if the election task is
     /// stuck.
-    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.until.borrow().is_some_and(|until| Instant::now() < until)
     }
@@ -91,18 +90,8 @@ pub(crate) struct Elector {
     until: watch::Sender<Option<Instant>>,
 }
 
-impl std::fmt::Debug for Elector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Elector")
-            .field("name", &self.name)
-            .field("identity", &self.identity)
-            .finish_non_exhaustive()
-    }
-}
-
 impl Elector {
     /// Creates an elector with `pod` as its holder identity. The election starts with [`Elector::run`].
-    #[must_use]
     pub(crate) fn new(
         client: Client,
         namespace: &str,

@@ -15,26 +15,22 @@ use crate::model::spec::{Class, Engine};
 pub use crate::model::conditions::format_names;
 
 /// Whether the pod is terminating.
-#[must_use]
 pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
 /// Whether the pod is in a terminal phase. Its controller has already replaced it, or never will.
-#[must_use]
 pub fn is_terminal(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, Some("Succeeded" | "Failed"))
 }
 
 /// Whether the pod has a sidecar.
-#[must_use]
 pub fn is_injected(pod: &Pod) -> bool {
     sidecar(pod).is_some()
 }
 
 /// The sidecar container, if any.
-#[must_use]
 pub fn sidecar(pod: &Pod) -> Option<&Container> {
     pod.spec.as_ref()?.init_containers.as_ref()?.iter().find(|container| container.name == CONTAINER)
 }
@@ -46,7 +42,6 @@ pub(crate) fn revision(pod: &Pod) -> Option<String> {
 }
 
 /// Whether the pod is Ready and has a sidecar. A pod without one applies no commands.
-#[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
     is_injected(pod) && has_ready_condition(pod)
 }
@@ -57,7 +52,6 @@ pub(crate) fn has_ready_condition(pod: &Pod) -> bool {
 }
 
 /// Whether the scheduler has not been able to place the pod yet.
-#[must_use]
 pub(crate) fn is_unscheduled(pod: &Pod) -> bool {
     has_condition(pod, "PodScheduled", "False")
 }
@@ -68,7 +62,6 @@ fn has_condition(pod: &Pod, condition: &str, status: &str) -> bool {
 }
 
 /// The class named by the pod's label, or the engine's only class if the label is absent.
-#[must_use]
 pub fn class<'a>(pod: &Pod, engine: &'a Engine) -> Option<&'a Class> {
     match (pod.labels().get(labels::CLASS), engine.classes.as_slice()) {
         (None, [only]) => Some(only),
@@ -78,13 +71,11 @@ pub fn class<'a>(pod: &Pod, engine: &'a Engine) -> Option<&'a Class> {
 }
 
 /// The controller that replaces the pod when it is deleted.
-#[must_use]
 pub fn owner(pod: &Pod) -> Option<&OwnerReference> {
     pod.owner_references().iter().find(|owner| owner.controller == Some(true))
 }
 
 /// The selector for a class's pods. The class label is optional if the engine has only one class.
-#[must_use]
 pub fn selector(engine: &Engine, class: &Class) -> LabelSelector {
     let mut labels = BTreeMap::from([(labels::ENGINE.to_owned(), engine.name.name.clone())]);
     if engine.classes.len() > 1 {
@@ -94,7 +85,6 @@ pub fn selector(engine: &Engine, class: &Class) -> LabelSelector {
 }
 
 /// Whether `selector` matches the pod. `None` matches nothing, and an empty selector matches everything.
-#[must_use]
 pub fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
     let selector = selector.cloned().and_then(|selector| Selector::try_from(selector).ok());
     selector.is_some_and(|selector| selector.matches(pod.labels()))

@@ -47,7 +47,6 @@ impl ValidationErrors {
     }
 
     /// Joins all errors into one message. Returns `None` if there are none.
-    #[must_use]
     pub(crate) fn into_message(self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.0.join("; "))
     }
@@ -74,13 +73,11 @@ pub struct Alert {
 
 impl Problem {
     /// A problem that an administrator must fix.
-    #[must_use]
     pub(crate) fn needs_action(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Resolution::Person }
     }
 
     /// A problem that may resolve on its own.
-    #[must_use]
     pub(crate) fn transient(reason: &'static str, message: String) -> Self {
         Self { reason, message, cure: Resolution::Time }
     }

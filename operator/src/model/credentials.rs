@@ -40,7 +40,6 @@ pub struct Credentials {
 }
 
 /// The agents' Kafka access settings, and the admin's if the spec has them.
-#[must_use]
 pub(crate) fn accesses(kafka: &Kafka) -> (Access, Option<Access>) {
     let agents = access(kafka.tls.as_ref(), kafka.sasl.as_ref());
     (agents, kafka.admin.as_ref().map(|admin| access(admin.tls.as_ref(), admin.sasl.as_ref())))
@@ -77,7 +76,6 @@ fn mechanism(mechanism: kafka::Mechanism) -> Mechanism {
 }
 
 /// The names of the Secrets that `spec` references for Kafka and for delivery headers.
-#[must_use]
 pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
     let (agents, admin) = spec.kafka.as_ref().map(accesses).unwrap_or_default();
     let headers = spec.agents.iter().filter_map(|agent| agent.app.deliver_headers.as_ref());
@@ -92,7 +90,6 @@ pub fn names(spec: &DecisionEngineSpec) -> BTreeSet<String> {
 }
 
 /// Resolves all credentials. A problem with one of them does not affect the others.
-#[must_use]
 pub fn resolve(spec: &DecisionEngineSpec, secrets: &Secrets) -> Credentials {
     let mut problems = Vec::new();
     let mut files = Data::new();
@@ -206,7 +203,6 @@ fn jaas_username(config: &str) -> Option<&str> {
 }
 
 /// Converts a SASL mechanism to the Kafka client's type.
-#[must_use]
 pub(crate) fn kafka_mechanism(mechanism: Mechanism) -> decree_kafka::Mechanism {
     match mechanism {
         Mechanism::Plain => decree_kafka::Mechanism::Plain,

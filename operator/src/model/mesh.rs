@@ -12,7 +12,6 @@ pub(crate) const PROXIES: [&str; 2] = ["istio-proxy", "linkerd-proxy"];
 const REDIRECTORS: [&str; 2] = ["istio-init", "linkerd-init"];
 
 /// The proxy with which `decree-restore` deadlocks in an injected pod, if any.
-#[must_use]
 pub fn blocks_restore(pod: &Pod) -> Option<&str> {
     let init = pod.spec.as_ref()?.init_containers.as_ref()?;
     blocks_init_container(pod, init.iter().position(|container| container.name == RESTORE_CONTAINER)?)

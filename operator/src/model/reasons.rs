@@ -31,7 +31,6 @@ impl Group {
     pub const ALL: &'static [Self] = &[Self::NotServing, Self::CopiesDiffer, Self::DataAtRisk, Self::Advice];
 
     /// The CamelCase name, which is also the type of the group's shared condition.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::NotServing => "NotServing",
@@ -42,7 +41,6 @@ impl Group {
     }
 
     /// The heading under which the group is shown.
-    #[must_use]
     pub fn title(self) -> &'static str {
         match self {
             Self::NotServing => "Not serving",
@@ -53,7 +51,6 @@ impl Group {
     }
 
     /// The user's question.
-    #[must_use]
     pub fn question(self) -> &'static str {
         match self {
             Self::NotServing => "Do requests or events fail or wait?",
@@ -64,7 +61,6 @@ impl Group {
     }
 
     /// The group's reasons, in alphabetical order.
-    #[must_use]
     pub fn reasons(self) -> &'static [Reason] {
         match self {
             Self::NotServing => not_serving::ROWS,
@@ -75,7 +71,6 @@ impl Group {
     }
 
     /// The group of a reason. `None` for a normal state, and for an unknown reason.
-    #[must_use]
     pub fn of(reason: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|group| group.reasons().iter().any(|row| row.name == reason))
     }
@@ -87,13 +82,11 @@ pub fn all() -> impl Iterator<Item = &'static Reason> {
 }
 
 /// Looks a reason up by its name.
-#[must_use]
 pub fn find(reason: &str) -> Option<&'static Reason> {
     all().find(|row| row.name == reason)
 }
 
 /// Whether the reason is known and has this trait.
-#[must_use]
 pub fn has(reason: &str, wanted: Trait) -> bool {
     find(reason).is_some_and(|row| row.traits.contains(&wanted))
 }
@@ -104,7 +97,6 @@ pub fn with(wanted: Trait) -> impl Iterator<Item = &'static str> {
 }
 
 /// The reasons and messages in a condition. One that a group's reasons share has a line `Reason: message` for each.
-#[must_use]
 pub fn in_condition<'a>(type_: &str, reason: &'a str, message: &'a str) -> Vec<(&'a str, &'a str)> {
     if Group::ALL.iter().all(|group| group.name() != type_) {
         return vec![(reason, message)];

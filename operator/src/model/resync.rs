@@ -5,7 +5,6 @@ use decree_crds::engine::agents::Agent;
 use k8s_openapi::api::apps::v1::StatefulSet;
 
 /// Why a resync cannot repair the class `agent`, and what to do instead. `None` if it can.
-#[must_use]
 pub fn obstacle(agent: &Agent, with_release: bool) -> Option<String> {
     let class = &agent.class;
     if agent.snapshot.is_none() {
@@ -26,7 +25,6 @@ pub fn obstacle(agent: &Agent, with_release: bool) -> Option<String> {
 
 /// Why a release of `set` cannot carry a resync from `pod`, and what to do instead. `None` if it can.
 #[cfg(not(decree_quickstart))]
-#[must_use]
 pub fn release_obstacle(set: &StatefulSet, pod: &str) -> Option<String> {
     let name = set.metadata.name.as_ref()?;
     let spec = set.spec.as_ref()?;

@@ -8,7 +8,6 @@ use crate::model::credentials::{self, Credentials, Secrets};
 use crate::model::{aws_iam, feature_files};
 
 /// The names of the Secrets.
-#[must_use]
 pub fn names(object: &DecisionEngine) -> BTreeSet<String> {
     let mut names = credentials::names(&aws_iam::spec(object));
     names.extend(feature_files::secret_names(&object.spec));
@@ -16,7 +15,6 @@ pub fn names(object: &DecisionEngine) -> BTreeSet<String> {
 }
 
 /// Resolves all credentials. A problem with one of them does not affect the others.
-#[must_use]
 pub fn resolve(object: &DecisionEngine, secrets: &Secrets) -> Credentials {
     let mut credentials = credentials::resolve(&aws_iam::spec(object), secrets);
     feature_files::resolve(&object.spec, secrets, &mut credentials);

@@ -22,7 +22,6 @@ pub enum Log {
 
 /// Renders the sidecar configuration of `object`, whose validated spec is `engine`. The caller adds what depends on the
 /// engine's state, such as skipped commands, wanted revisions and requests for a resync.
-#[must_use]
 pub fn render(object: &DecisionEngine, engine: &Engine, cluster: &str, log: Log) -> Document {
     let Engine {
         name,

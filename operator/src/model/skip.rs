@@ -27,7 +27,6 @@ pub enum Refusal<'a> {
 impl<'a> Refusal<'a> {
     /// Decides on a command that blocks an agent. `skipped` counts the log's earlier skips, `stranded` has the classes
     /// for which [`is_stranded`] holds, and `applied` the agents that have applied the command.
-    #[must_use]
     pub fn find(skipped: usize, stranded: &'a [&'a str], applied: &'a [String]) -> Option<Self> {
         if skipped >= MAX_SKIPPED {
             Some(Self::Limit)
@@ -40,7 +39,6 @@ impl<'a> Refusal<'a> {
     }
 
     /// One sentence about the command at `position`, without a remedy.
-    #[must_use]
     pub fn explain(self, position: Position) -> String {
         let cause = match self {
             Self::Limit => {
@@ -67,21 +65,18 @@ impl<'a> Refusal<'a> {
 
 /// Those of `classes` that a skip concerns. One that does not receive the command keeps its snapshots, so neither they nor
 /// its handovers prevent the skip.
-#[must_use]
 pub fn affected<'a>(mut classes: Vec<&'a str>, unaffected: &[String]) -> Vec<&'a str> {
     classes.retain(|class| !unaffected.iter().any(|name| name == class));
     classes
 }
 
 /// Whether a skip must wait for the end of a handover, whose snapshot may include the command.
-#[must_use]
 pub(crate) fn awaits_handover(report: &RolloutReport) -> bool {
     report.step.is_some_and(|step| step != Step::Replaying)
 }
 
 /// Whether a class whose log may lack its start has no snapshot from before `position`. `newest` is the position of its
 /// newest known snapshot, and `reports` are those of its running agents.
-#[must_use]
 pub fn is_stranded(
     position: Position,
     newest: Option<Position>,

@@ -22,7 +22,6 @@ pub struct StoredLocations {
 
 impl StoredLocations {
     /// Reads them from a configuration and the files beside it. There are none if it is missing or invalid.
-    #[must_use]
     pub fn read(files: Data) -> Self {
         let stored = files.get(FILE).and_then(|bytes| serde_json::from_slice(bytes).ok());
         Self { files, ..stored.unwrap_or_default() }
@@ -36,7 +35,6 @@ impl StoredLocations {
     }
 
     /// The stored `spec.snapshots.retain`, in milliseconds.
-    #[must_use]
     pub fn retain_ms(&self) -> Option<u64> {
         self.retain_ms
     }

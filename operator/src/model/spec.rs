@@ -126,7 +126,6 @@ pub struct Tls {
 
 impl Access {
     /// Whether the client authenticates, with SASL or a client certificate.
-    #[must_use]
     pub(crate) fn authenticates(&self) -> bool {
         self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.client.is_some())
     }
@@ -176,7 +175,6 @@ pub struct Service {
 
 impl Engine {
     /// The Kafka settings. `None` for an engine without `spec.kafka`.
-    #[must_use]
     pub fn kafka(&self) -> Option<&Kafka> {
         match &self.order {
             Backend::Kafka(kafka) => Some(kafka),
@@ -187,7 +185,6 @@ impl Engine {
 
     /// The settings entry for this spec, at the newest protocol level. The version is left unset, because it depends on
     /// the agents.
-    #[must_use]
     pub fn settings(&self, cluster: &str) -> Settings {
         let of_class = |class: &Class| {
             let mut settings = class.settings.clone();
@@ -210,7 +207,6 @@ impl Engine {
 
 /// Example Kafka settings for tests.
 #[cfg(test)]
-#[must_use]
 pub(crate) fn example_kafka() -> Kafka {
     Kafka {
         servers: vec!["kafka-0.kafka:9092".into()],
@@ -228,7 +224,6 @@ pub(crate) fn example_kafka() -> Kafka {
 
 /// An example engine for tests.
 #[cfg(test)]
-#[must_use]
 pub(crate) fn example() -> Engine {
     use decree_wire::document::{Reads, Rule};
     use decree_wire::settings::OutcomeRule;

@@ -48,14 +48,12 @@ pub(crate) fn request(object: &DecisionEngine) -> Option<Result<(&str, Request),
 }
 
 /// The report about `name` from the agent that has read the most of the log.
-#[must_use]
 pub fn newest<'a>(name: &str, reports: &[&'a SubscriptionReport]) -> Option<&'a SubscriptionReport> {
     let matching = reports.iter().copied().filter(|report| report.name == name);
     matching.max_by_key(|report| (report.events, report.events.saturating_sub(report.backlog)))
 }
 
 /// The counts in `report`, as the engine's status has them.
-#[must_use]
 pub fn progress(report: &SubscriptionReport) -> SubscriptionStatus {
     let mut status = SubscriptionStatus::default();
     status.name.clone_from(&report.name);
@@ -67,7 +65,6 @@ pub fn progress(report: &SubscriptionReport) -> SubscriptionStatus {
 /// What needs attention according to the `reports` of the active agents, worst first. `now_ms` is Unix time.
 ///
 /// If `object` has no name, the advised commands address the `decree dev` in the working directory.
-#[must_use]
 pub fn findings(object: &DecisionEngine, reports: &[&SubscriptionReport], now_ms: i64) -> Vec<Alert> {
     let is_recent = |time: i64| now_ms.saturating_sub(time) < REFUSAL_WINDOW_MS;
     let mut findings = Vec::new();

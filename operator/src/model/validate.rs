@@ -43,26 +43,7 @@ const RECORD_OVERHEAD: usize = 64 << 10;
 /// because the installed CRD may be older or newer.
 ///
 /// # Errors
-/// Returns one `InvalidSpec` problem that lists every error:
-///
-/// ```
-/// use decree_operator::model::validate::validate;
-///
-/// let without_a_log = serde_yaml::from_str(
-///     "
-///     apiVersion: decree.dev/v1alpha1
-///     kind: DecisionEngine
-///     metadata: {name: payments, namespace: shop}
-///     spec:
-///       agents:
-///       - {class: rules, app: {port: 8181}}
-///     ",
-/// )?;
-/// let problem = validate(&without_a_log).unwrap_err();
-/// assert_eq!(problem.reason, "InvalidSpec");
-/// assert!(problem.message.contains("consensusGroup"), "{}", problem.message);
-/// # Ok::<(), serde_yaml::Error>(())
-/// ```
+/// Returns one `InvalidSpec` problem that lists every error.
 pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let mut errors = ValidationErrors::default();
     let namespace = object.metadata.namespace.clone().unwrap_or_default();

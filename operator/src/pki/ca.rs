@@ -32,7 +32,7 @@ pub struct Authority {
 /// 1. Announce: the new CA (`next`) is trusted alongside the current one.
 /// 2. Swap: the new CA signs. The old one (`previous`) is still trusted.
 /// 3. Retire: the old CA is removed from the bundle.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub struct Material {
     /// The current CA certificate.
     pub ca: String,
@@ -50,7 +50,6 @@ pub struct Material {
 
 impl Material {
     /// The CA bundle that clients must trust: the current, next and previous CAs.
-    #[must_use]
     pub fn ca_bundle(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
         [self.ca.as_str(), next, self.previous.as_str()].concat()
@@ -110,13 +109,11 @@ pub fn swap(material: &Material, profile: &Profile, now: SystemTime) -> Result<M
 }
 
 /// Removes the previous CAs from the bundle.
-#[must_use]
 pub(crate) fn retire(material: &Material) -> Material {
     Material { previous: String::new(), ..material.clone() }
 }
 
 /// A certificate's creation time, given its backdated `notBefore`.
-#[must_use]
 pub(crate) fn created_at(not_before: SystemTime) -> SystemTime {
     not_before + SKEW
 }

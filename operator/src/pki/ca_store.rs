@@ -1,6 +1,5 @@
 //! Stores a CA in a Secret shared by all operator replicas. The leader performs renewals and rotations.
 
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Secret;
@@ -44,18 +43,8 @@ pub(crate) struct CaStore {
     leadership: Leadership,
 }
 
-impl fmt::Debug for CaStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CaStore")
-            .field("name", &self.name)
-            .field("profile", &self.profile)
-            .finish_non_exhaustive()
-    }
-}
-
 impl CaStore {
     /// Uses the existing Secret `name`. The operator never creates it.
-    #[must_use]
     pub(crate) fn new(
         client: Client,
         namespace: String,
@@ -67,13 +56,11 @@ impl CaStore {
     }
 
     /// The Secrets API for the Secret's namespace.
-    #[must_use]
     pub(crate) fn secrets(&self) -> Api<Secret> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
     /// The Secret's name.
-    #[must_use]
     pub(crate) fn name(&self) -> &str {
         &self.name
     }

@@ -34,7 +34,6 @@ pub struct Profile {
 
 impl Profile {
     /// The profile for the webhook's server certificate, valid for `names`.
-    #[must_use]
     pub fn webhook(names: impl IntoIterator<Item = String>) -> Self {
         Self {
             word: "decree-webhook",
@@ -49,7 +48,6 @@ impl Profile {
     }
 
     /// The profile for the peer CA. `operator` is the URI in the operator's client certificate.
-    #[must_use]
     pub fn peers(operator: String) -> Self {
         Self {
             word: "decree-peers",

@@ -61,7 +61,6 @@ pub struct PlanInputs<'a> {
 }
 
 /// Chooses the next action for the stored certificates.
-#[must_use]
 pub fn plan(found: Option<&Material>, inputs: &PlanInputs<'_>) -> Plan {
     let &PlanInputs { profile, now, .. } = inputs;
     let Some(material) = found else { return Plan::Found("no CA exists") };
@@ -147,7 +146,6 @@ fn has_san(certificate: &X509Certificate<'_>, name: &Name) -> bool {
 }
 
 /// When the announced CA was created, or `None` if it is absent or invalid.
-#[must_use]
 pub(crate) fn announced_at(material: &Material) -> Option<SystemTime> {
     let next = pem(&material.next.as_ref()?.certificate)?;
     let not_before = next.parse_x509().ok()?.validity().not_before.timestamp();

@@ -16,7 +16,6 @@ const NEXT_KEY: &str = "next-ca.key";
 const PREVIOUS: &str = "previous-ca.crt";
 
 /// Reads the certificates. Returns `None` if a required key is missing or is not UTF-8.
-#[must_use]
 pub fn read(secret: &Secret) -> Option<Material> {
     let data = secret.data.as_ref()?;
     let text = |key: &str| String::from_utf8(data.get(key)?.0.clone()).ok();
@@ -32,7 +31,6 @@ pub fn read(secret: &Secret) -> Option<Material> {
 }
 
 /// Whether the Secret's annotation requests a CA rotation.
-#[must_use]
 pub(crate) fn rotation_requested(secret: &Secret) -> bool {
     secret.annotations().contains_key(labels::ROTATE_CA)
 }
@@ -40,7 +38,6 @@ pub(crate) fn rotation_requested(secret: &Secret) -> bool {
 /// Returns `secret` with `material` as its data. Clears the rotation request once a new CA is announced.
 ///
 /// The resource version is kept, so that one of two concurrent writers gets a conflict.
-#[must_use]
 pub(crate) fn with_material(mut secret: Secret, material: &Material) -> Secret {
     let Material { ca, ca_key, certificate, key, next, previous } = material;
     let mut entries = vec![(CA, ca), (CA_KEY, ca_key), (CERTIFICATE, certificate), (KEY, key)];
@@ -88,14 +85,7 @@ mod tests {
         let mut secret = Secret::default();
         secret.metadata.annotations.get_or_insert_default().insert(labels::ROTATE_CA.into(), "now".into());
         assert!(rotation_requested(&secret));
-        let mut material = Material {
-            ca: String::new(),
-            ca_key: String::new(),
-            certificate: String::new(),
-            key: String::new(),
-            next: None,
-            previous: String::new(),
-        };
+        let mut material = Material::default();
         assert!(rotation_requested(&with_material(secret.clone(), &material)));
         material.next = Some(Authority { certificate: String::new(), key: String::new() });
         assert!(!rotation_requested(&with_material(secret, &material)));

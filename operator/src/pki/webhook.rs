@@ -10,7 +10,6 @@ pub mod ca_bundle;
 pub mod tls;
 
 use std::error::Error as _;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +64,6 @@ pub struct Config {
 
 impl Config {
     /// The `host:port` at which sidecars reach the operator.
-    #[must_use]
     pub fn address(&self) -> String {
         format!("{}.{}.svc:443", self.webhook_service, self.operator_namespace)
     }
@@ -111,12 +109,6 @@ pub(crate) struct WebhookCertManager {
     trusted: Gauge,
 }
 
-impl fmt::Debug for WebhookCertManager {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WebhookCertManager").field("config", &self.config).finish_non_exhaustive()
-    }
-}
-
 /// The most recently observed state.
 #[derive(Default)]
 struct ObservedState {
@@ -131,7 +123,6 @@ struct ObservedState {
 
 impl WebhookCertManager {
     /// Performs no I/O. `gate` opens once the API server can call the webhook.
-    #[must_use]
     pub(crate) fn new(client: Client, config: Config, leadership: Leadership, gate: Gate) -> Self {
         let namespace = config.operator_namespace.clone();
         let name = config.webhook_secret.clone();

@@ -21,14 +21,12 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     /// Records an attempt on top of the `previous` state.
-    #[must_use]
     pub(crate) fn after(previous: Option<Self>, now: Instant) -> Self {
         let previous = previous.filter(|previous| !previous.is_expired(now));
         Self { attempts: previous.map_or(1, |previous| previous.attempts.saturating_add(1)), last: now }
     }
 
     /// Time until the next attempt is allowed, or `None` if it is allowed now.
-    #[must_use]
     pub(crate) fn remaining(&self, now: Instant) -> Option<Duration> {
         let delays = ExponentialBuilder::new().with_min_delay(INITIAL_DELAY).with_max_delay(MAX_DELAY);
         let delay = delays.without_max_times().build().nth(self.attempts.saturating_sub(1).min(8) as usize)?;
@@ -36,7 +34,6 @@ impl Backoff {
     }
 
     /// Whether the backoff has expired and can be dropped.
-    #[must_use]
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last) >= RESET_AFTER
     }

@@ -15,7 +15,6 @@ use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
 
 /// Returns a warning if any Service in the namespace bypasses the log.
-#[must_use]
 pub fn bypassed(engine: &Engine, all_pods: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
     let bypassing: Vec<String> = engine
         .classes
@@ -99,7 +98,6 @@ fn bypassing_services(
 
 /// Whether the Service selects this pod. A Service without a selector has externally managed endpoints and
 /// never matches.
-#[must_use]
 pub fn selects(service: &Service, pod: &Pod) -> bool {
     let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     selector.is_some_and(|selector| {

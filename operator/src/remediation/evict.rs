@@ -74,14 +74,12 @@ pub struct Decision {
 
 /// Agents that request eviction, by pod UID. Only live agents count, because a silent agent's last heartbeat
 /// may be stale.
-#[must_use]
 pub(crate) fn eviction_requests(view: &View) -> BTreeMap<String, Cause> {
     let live = view.agents.iter().filter(|(_, agent)| agent.liveness == Liveness::Live);
     live.filter_map(|(uid, agent)| Some((uid.clone(), cause(agent)?))).collect()
 }
 
 /// Agents halted on a log that has been replaced, by pod UID. Their replacement pods start from the new log.
-#[must_use]
 pub(crate) fn on_replaced_log(view: &View, log: Option<&str>) -> BTreeMap<String, Cause> {
     let halted = view.agents.iter().filter_map(|(uid, agent)| Some((uid, agent.heartbeat.as_ref()?)));
     let is_on_replaced_log = |heartbeat: &Heartbeat| {
@@ -118,7 +116,6 @@ fn cause(agent: &AgentView) -> Option<Cause> {
 ///
 /// On a node that has lost power, a pod stays terminating until an administrator intervenes. It must not
 /// count as unavailable once it has been replaced.
-#[must_use]
 pub(crate) fn without_replaced(engine: &Engine, all_pods: &[Arc<Pod>], complete: &[&str]) -> Vec<Arc<Pod>> {
     let replaced = |pod: &Pod| {
         let class = pods::class(pod, engine).map(|class| class.name.as_str());
@@ -128,7 +125,6 @@ pub(crate) fn without_replaced(engine: &Engine, all_pods: &[Arc<Pod>], complete:
 }
 
 /// Plans the next eviction. `causes` is keyed by pod UID.
-#[must_use]
 pub fn decide(
     engine: &Engine,
     all_pods: &[Arc<Pod>],

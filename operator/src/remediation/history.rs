@@ -138,25 +138,21 @@ impl EvictionHistory {
     }
 
     /// Whether the pod's eviction was accepted so recently that the watch may not show it yet.
-    #[must_use]
     pub(crate) fn was_evicted(&self, pod: &str, now: Instant) -> bool {
         self.evicted.get(pod).is_some_and(|at| now.saturating_duration_since(*at) < WATCH_LAG_TIMEOUT)
     }
 
     /// The remaining eviction backoff for this owner's pods.
-    #[must_use]
     pub(crate) fn remaining_backoff(&self, owner: &str, now: Instant) -> Option<Duration> {
         self.owners.get(owner)?.remaining(now)
     }
 
     /// The remaining backoff and the reason of this pod's last refused eviction.
-    #[must_use]
     pub fn refusal(&self, pod: &str, now: Instant) -> Option<(Option<Duration>, &str)> {
         self.refused.get(pod).map(|(backoff, why)| (backoff.remaining(now), why.as_str()))
     }
 
     /// UIDs of the pods that existed when an uninjected pod of this owner was last evicted.
-    #[must_use]
     pub(crate) fn pods_at_uninjected_eviction(&self, owner: &str) -> Option<&BTreeSet<String>> {
         self.uninjected.get(owner)
     }

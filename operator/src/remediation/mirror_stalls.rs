@@ -7,7 +7,6 @@ use crate::model::conditions::Alert;
 use crate::remediation::detector::suspect::{Liveness, View};
 
 /// Returns a warning for each persistent stall that a live agent reports.
-#[must_use]
 pub fn stalled(view: &View) -> Vec<Alert> {
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
     let troubles: Vec<_> = live.flat_map(|agent| &agent.lasting).collect();

@@ -61,7 +61,6 @@ fn levels<'a>(view: &'a View, all_pods: &'a [Arc<Pod>]) -> Vec<(&'a str, Option<
 }
 
 /// Warns about sidecars whose build differs from the operator's or whose protocol level is lower.
-#[must_use]
 pub fn sidecars(view: &View) -> Option<Alert> {
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
     let mut others: BTreeMap<String, Vec<&str>> = BTreeMap::new();
@@ -86,7 +85,6 @@ pub fn sidecars(view: &View) -> Option<Alert> {
 }
 
 /// Warns about pods injected with outdated values of fields that only take effect in new pods.
-#[must_use]
 pub fn pods(object: &DecisionEngine, all_pods: &[Arc<Pod>], defaults: &Sidecar) -> Option<Alert> {
     let sidecar = defaults.for_engine(&object.spec);
     let mut outdated: BTreeMap<String, Vec<&str>> = BTreeMap::new();

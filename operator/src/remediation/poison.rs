@@ -31,7 +31,6 @@ pub struct InDoubtDelivery {
 
 impl InDoubtDelivery {
     /// The in-doubt delivery for which this agent requests eviction, if any.
-    #[must_use]
     pub fn of(agent: &AgentView) -> Option<Self> {
         let heartbeat = agent.heartbeat.as_ref()?;
         if agent.is_idle() || heartbeat.calls_for != Some(CallsFor::Eviction) {
@@ -85,7 +84,6 @@ impl Attempts {
     }
 
     /// The counts to store in the status for the next operator.
-    #[must_use]
     pub(crate) fn to_status(&self) -> Vec<AttemptsStatus> {
         let stored =
             self.counts.iter().map(|(InDoubtDelivery { class, log, position }, count)| AttemptsStatus {
@@ -162,7 +160,6 @@ pub(crate) fn attempt_limit(class: &Class) -> u32 {
 }
 
 /// User-facing instructions for skipping the command that halts the agents.
-#[must_use]
 pub fn remedy(EngineName { namespace, name }: &EngineName, position: Position) -> String {
     format!(
         "If you cannot fix the application, permanently skip the command at position {position} for all \

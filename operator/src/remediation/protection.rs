@@ -122,7 +122,6 @@ fn pinned_ports(pods: &[&Pod]) -> BTreeSet<u16> {
 }
 
 /// The single budget that covers all agents of a group's engine. `all_pods` holds the engine's pods.
-#[must_use]
 pub(crate) fn budget_of_group(
     engine: &Engine,
     allowance: DisruptionAllowance,
@@ -138,7 +137,6 @@ pub(crate) fn budget_of_group(
 
 /// Classes that have as many agents as their controllers want, according to the engine's own budgets. No
 /// further pods are expected for them.
-#[must_use]
 pub(crate) fn complete_classes<'a>(
     engine: &'a Engine,
     all_pods: &[Arc<Pod>],
@@ -278,7 +276,6 @@ fn isolation_missing(class: &Class, pinned: &BTreeSet<u16>, others: &[String]) -
 }
 
 /// The engine that a Decree-managed object belongs to, according to its labels.
-#[must_use]
 pub(crate) fn engine_of(meta: &ObjectMeta) -> Option<&String> {
     let labels = meta.labels.as_ref()?;
     let is_managed = labels.get(labels::MANAGED_BY).is_some_and(|by| by == labels::FIELD_MANAGER);

@@ -8,7 +8,6 @@ use crate::model::conditions::Alert;
 use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 
 /// Returns a warning for each of the two states that a live agent reports.
-#[must_use]
 pub(crate) fn volume_warnings(view: &View) -> Vec<Alert> {
     let nearly = agents_reporting(view, reason::VOLUME_NEARLY_FULL).map(|agents| Alert {
         reason: reason::VOLUME_NEARLY_FULL,

@@ -19,7 +19,6 @@ const ALWAYS: &str = "AlwaysAllow";
 /// evicted, because there is no quorum to protect and they would otherwise block a drain forever.
 ///
 /// See [`of_group`] for `pods`.
-#[must_use]
 pub fn of_class(engine: &Engine, class: &Class, pods: Option<usize>) -> PodDisruptionBudget {
     let min_available = pods.map(|pods| number(pods.saturating_sub(1)));
     PodDisruptionBudget {
@@ -39,7 +38,6 @@ pub fn of_class(engine: &Engine, class: &Class, pods: Option<usize>) -> PodDisru
 ///
 /// `pods` is the current pod count, given if Kubernetes cannot determine the expected count. The budget must
 /// then use `minAvailable`.
-#[must_use]
 pub fn of_group(engine: &Engine, allowance: DisruptionAllowance, pods: Option<usize>) -> PodDisruptionBudget {
     // Also count members whose pods are about to be recreated.
     let min_available = pods.map(|pods| number(pods.max(allowance.members).saturating_sub(allowance.agents)));
@@ -70,7 +68,6 @@ fn number(number: usize) -> IntOrString {
 }
 
 /// A copy of `budget` that always allows evicting unready pods. Kubernetes reads the policy on each eviction.
-#[must_use]
 pub(crate) fn allowing_unready_evictions(budget: &PodDisruptionBudget) -> PodDisruptionBudget {
     let mut relaxed = budget.clone();
     relaxed.spec.get_or_insert_default().unhealthy_pod_eviction_policy = Some(ALWAYS.to_owned());

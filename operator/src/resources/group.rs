@@ -1,16 +1,15 @@
 //! Renders the consensus group section of the sidecar configuration.
 
-use std::time::Duration;
-
 use decree_crds::ConsensusGroupSpec;
 use decree_wire::document::file;
 use decree_wire::document::group::{Group, Issuer};
 use decree_wire::group::Genesis;
 use decree_wire::member::Timings;
 
+use crate::model::duration::milliseconds;
+
 /// The configuration for group `name`. Sidecars wait until `genesis` is set. `issuer` is the address that
 /// issues their certificates, and `authorities` is the CA bundle that verifies those.
-#[must_use]
 pub fn group(
     name: &str,
     spec: &ConsensusGroupSpec,
@@ -24,27 +23,18 @@ pub fn group(
         genesis,
         election_timeout_ms,
         heartbeat_interval_ms,
-        identity: None,
         issuer: Some(Issuer { address: issuer.to_owned(), authorities: file::ISSUER.to_owned() }),
         authorities,
-        gone: Vec::new(),
-        ingest: None,
-        publish: None,
-        fixed: None,
+        ..Group::default()
     }
 }
 
 /// The Raft timings that members start with.
-#[must_use]
 pub fn timings(spec: &ConsensusGroupSpec) -> Timings {
     Timings {
-        election_timeout_ms: milliseconds(spec.election_timeout.into()),
-        heartbeat_interval_ms: milliseconds(spec.heartbeat_interval.into()),
+        election_timeout_ms: milliseconds(spec.election_timeout),
+        heartbeat_interval_ms: milliseconds(spec.heartbeat_interval),
     }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ use crate::model::spec::{Class, Engine};
 
 /// A policy that blocks the class's port and `others`. NetworkPolicies can only allow traffic, so it allows
 /// all other ports. Kubelet probes come from the node and are not affected.
-#[must_use]
 pub fn isolation(engine: &Engine, class: &Class, others: &BTreeSet<u16>) -> NetworkPolicy {
     let last = u16::MAX;
     // Listed singly, because some network plugins ignore `endPort` and open only the first port of a range.

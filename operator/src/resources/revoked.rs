@@ -38,7 +38,6 @@ pub(crate) struct CertifiedPods {
 
 impl CertifiedPods {
     /// Reads the Secret's annotation. The result is empty if it is missing or invalid.
-    #[must_use]
     pub(crate) fn from_secret(secret: Option<&Secret>) -> Self {
         let text = secret.and_then(|secret| secret.annotations().get(labels::CERTIFIED));
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
@@ -46,7 +45,6 @@ impl CertifiedPods {
 
     /// Whether a recorded live pod is absent from `all_pods`. Confirm that before recording it: the watch cache
     /// may be stale, and peers reject pods listed as deleted.
-    #[must_use]
     pub(crate) fn has_missing(&self, all_pods: &[Arc<Pod>]) -> bool {
         let live: BTreeSet<String> = all_pods.iter().filter_map(|pod| pod.uid()).collect();
         !self.live.is_subset(&live)
@@ -74,13 +72,11 @@ impl CertifiedPods {
     }
 
     /// The UIDs that peers must reject.
-    #[must_use]
     pub(crate) fn revoked(&self) -> Vec<String> {
         self.deleted.keys().cloned().collect()
     }
 
     /// The annotation value, or `None` if the record is empty.
-    #[must_use]
     pub(crate) fn text(&self) -> Option<String> {
         let is_empty = self.live.is_empty() && self.deleted.is_empty();
         (!is_empty).then(|| serde_json::to_string(self).expect("the pod record always serializes to JSON"))

@@ -50,7 +50,6 @@ struct SkipsSection {
 
 /// The skipped commands in the Secret of `engine`. Empty if the Secret is missing, invalid or not the
 /// engine's.
-#[must_use]
 pub fn skips(engine: &str, secret: Option<&Secret>) -> Skips {
     let secret = secret.filter(|secret| belongs_to(&secret.metadata, engine));
     let document = secret.and_then(|secret| secret.data.as_ref()?.get(FILE));

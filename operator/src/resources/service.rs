@@ -9,7 +9,6 @@ use super::metadata;
 use crate::model::spec::{Class, Engine};
 
 /// The Service of a class, if the class has one.
-#[must_use]
 pub fn service(engine: &Engine, class: &Class) -> Option<Service> {
     let wanted = class.service.as_ref()?;
     let selector = [(labels::ENGINE, &engine.name.name), (labels::CLASS, &class.name)];

@@ -33,7 +33,6 @@ pub struct Gate {
 
 impl Readiness {
     /// Adds a gate. The operator is not ready until it is opened.
-    #[must_use]
     pub fn gate(&self, name: &'static str) -> Gate {
         let gate = Gate { name, open: Arc::default() };
         self.gates.lock().push(gate.clone());
@@ -41,7 +40,6 @@ impl Readiness {
     }
 
     /// The names of the closed gates.
-    #[must_use]
     pub fn closed(&self) -> Vec<&'static str> {
         let gates = self.gates.lock();
         gates.iter().filter(|gate| !gate.open.load(Ordering::Relaxed)).map(|gate| gate.name).collect()

@@ -47,7 +47,6 @@ pub struct Metrics {
 
 impl Metrics {
     /// Creates and registers all metrics.
-    #[must_use]
     pub fn new() -> Self {
         let mut registry = Registry::default();
         let reconciles = Family::default();

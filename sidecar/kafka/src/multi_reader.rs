@@ -1,7 +1,6 @@
 //! Tails partition 0 of many topics with one client. Best effort: records may be missed.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -66,12 +65,6 @@ enum State {
 
 /// Delay before a removed topic may be assigned again. Stopping normally takes milliseconds.
 const REASSIGN_DELAY: Duration = Duration::from_secs(1);
-
-impl fmt::Debug for MultiReader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MultiReader").finish_non_exhaustive()
-    }
-}
 
 impl MultiReader {
     /// Creates the reader. It connects in the background, so this succeeds while brokers are down.

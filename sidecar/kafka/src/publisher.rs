@@ -4,7 +4,6 @@
 //! librdkafka's transaction calls block, so each runs on its own thread. After any error, discard the
 //! producer. Its successor must read the topic to learn which records were written.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,12 +34,6 @@ pub struct Mirror {
     client: Option<Arc<Client>>,
     attempt: Attempt,
     transactions: bool,
-}
-
-impl fmt::Debug for Mirror {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Mirror").field("topic", &self.attempt.topic).finish_non_exhaustive()
-    }
 }
 
 impl Mirror {

@@ -1,6 +1,5 @@
 //! Reads partition 0 of one topic in order from a caller-chosen offset, and detects when it has caught up.
 
-use std::fmt;
 use std::time::Duration;
 
 use rdkafka::error::KafkaResult;
@@ -109,12 +108,6 @@ enum Stopped {
     Replaced(String),
     Damaged(String),
     Failed(NativeError),
-}
-
-impl fmt::Debug for Reader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reader").field("topic", &self.topic).field("next", &self.next).finish_non_exhaustive()
-    }
 }
 
 impl Reader {

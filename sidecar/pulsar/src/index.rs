@@ -18,7 +18,6 @@ use crate::topic::LogTopic;
 const EVENT_TYPE: &str = "dev.decree.index.v1";
 
 /// The name of a log topic's index topic.
-#[must_use]
 pub fn index_topic(log: &str) -> String {
     format!("{log}.index")
 }
@@ -53,7 +52,6 @@ impl Index {
     }
 
     /// Returns a reader whose first message has position `from`.
-    #[must_use]
     pub fn reader(&self, from: u64) -> LogReader {
         LogReader::new(self.topic.clone(), self.cursor(from), from)
     }

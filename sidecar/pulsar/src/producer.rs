@@ -34,7 +34,6 @@ impl fmt::Debug for Producer {
 
 impl Producer {
     /// Creates a producer without connecting.
-    #[must_use]
     pub fn new(connection: Connection, topic: String) -> Self {
         Self { connection, topic, open: Mutex::default(), in_flight: Semaphore::new(IN_FLIGHT_KBYTES) }
     }

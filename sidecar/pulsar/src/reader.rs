@@ -56,13 +56,11 @@ impl LogReader {
     }
 
     /// The number of messages that were counted, including those before the reader's start.
-    #[must_use]
     pub fn counted(&self) -> u64 {
         self.counter.counted()
     }
 
     /// Whether everything up to and including this entry was counted.
-    #[must_use]
     pub fn has_read(&self, id: MessageId) -> bool {
         self.counter.has_read(id)
     }

@@ -64,7 +64,6 @@ impl Tail {
     }
 
     /// The next position as far as it is known. `None` until the tail has first caught up.
-    #[must_use]
     pub fn end(&self) -> Option<u64> {
         let counter = self.progress.borrow().counter;
         counter.has_read(self.topic.last).then(|| counter.counted())
@@ -93,7 +92,6 @@ impl Tail {
     }
 
     /// Returns a reader whose first message has position `from`.
-    #[must_use]
     pub fn reader(&self, from: u64) -> LogReader {
         let recent =
             self.progress.borrow().recent.iter().rev().find(|cursor| cursor.position <= from).copied();

@@ -28,7 +28,6 @@ pub struct ReadinessInputs<'a> {
 ///
 /// Failures that affect all agents do not count. If Kafka is unavailable, for example, a ready agent stays
 /// ready and keeps serving local reads.
-#[must_use]
 pub fn unready(inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     if inputs.phase != Phase::Running {
@@ -47,7 +46,6 @@ pub fn unready(inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
 }
 
 /// Returns why the application must not serve requests: its state is behind the log or unknown.
-#[must_use]
 pub fn serving_blocker(progress: &Progress) -> Option<Trouble> {
     let reported_or = |fallback: Trouble| Some(progress.trouble.clone().unwrap_or(fallback));
     match progress.state {
@@ -67,7 +65,6 @@ pub fn serving_blocker(progress: &Progress) -> Option<Trouble> {
 }
 
 /// Returns all current problems, including those that do not affect readiness.
-#[must_use]
 pub fn troubles(inputs: ReadinessInputs<'_>, stale_document: Option<&str>) -> Vec<Trouble> {
     let mut troubles = unready(inputs);
     let mut add = |problem: Trouble| {

@@ -99,14 +99,12 @@ pub struct StepInputs {
 
 impl Shutdown {
     /// Creates the initial state.
-    #[must_use]
     pub fn running(grace: Duration, linger: Duration) -> Self {
         let linger = linger.min(grace.saturating_sub(CLOSE_RESERVE));
         Self { phase: Phase::Running, draining_since: None, terminated_at: None, grace, linger }
     }
 
     /// The deadline until which a member may keep voting. `None` before shutdown begins.
-    #[must_use]
     pub(crate) fn votes_until(&self) -> Option<Instant> {
         self.draining_since.map(|since| since + self.grace.saturating_sub(KILL_MARGIN))
     }
@@ -162,7 +160,6 @@ impl Shutdown {
     }
 
     /// Whether a new proposal is accepted. `app_responds` is true while the application responds.
-    #[must_use]
     pub fn accepts(&self, listener: ProposalListener, app_responds: bool, now: Instant) -> bool {
         match self.phase {
             Phase::Running => true,
@@ -172,13 +169,11 @@ impl Shutdown {
     }
 
     /// The maximum duration of a drain.
-    #[must_use]
     pub(crate) fn drain_limit(&self) -> Duration {
         (self.linger + DRAIN_TIMEOUT).min(self.grace.saturating_sub(CLOSE_RESERVE)).max(GRACE)
     }
 
     /// Whether the application is still in its `preStop` sleep.
-    #[must_use]
     pub(crate) fn lingers(&self, now: Instant) -> bool {
         !self.has_elapsed(self.linger, now)
     }
@@ -216,13 +211,11 @@ pub struct Handle(watch::Sender<Shutdown>);
 impl Handle {
     /// Creates the initial state from the pod's grace period and the duration of the application's `preStop`
     /// sleep.
-    #[must_use]
     pub fn new(grace: Duration, linger: Duration) -> Self {
         Self(watch::Sender::new(Shutdown::running(grace, linger)))
     }
 
     /// Returns the current state.
-    #[must_use]
     pub fn current(&self) -> Shutdown {
         *self.0.borrow()
     }

@@ -194,7 +194,6 @@ struct WithoutKey {
 }
 
 /// Builds the agent's current status.
-#[must_use]
 pub fn status(agent: &Agent) -> Status {
     let config_updates = agent.config_updates().borrow().clone();
     let kafka = config_updates.current.as_ref().and_then(|document| document.kafka.as_ref());

@@ -43,7 +43,6 @@ pub enum Counted {
 }
 
 /// Classifies `result`, a response status or a transport error, for a delivery that lasted `elapsed`.
-#[must_use]
 pub(crate) fn classify(
     mode: DeliveryMode,
     result: Result<u16, &DeliveryError>,

@@ -81,7 +81,6 @@ struct Shared {
 
 impl HttpApp {
     /// Creates a client that connects lazily.
-    #[must_use]
     pub fn new(settings: Settings) -> Self {
         let shared = Arc::new(Shared {
             rotation: Mutex::new(Rotation::new(settings)),

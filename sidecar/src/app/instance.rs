@@ -44,20 +44,17 @@ pub struct InstanceId {
 
 impl InstanceId {
     /// Whether this is the placeholder for an instance that could not be identified.
-    #[must_use]
     pub(crate) fn is_unidentified(&self) -> bool {
         self.listeners.is_empty()
     }
 
     /// The placeholder for an unidentifiable instance. It matches no observed instance.
-    #[must_use]
     pub(crate) fn unidentified() -> Self {
         Self { boot: String::new(), listeners: BTreeSet::new() }
     }
 
     /// Whether this instance has fully replaced `other`. While any of `other`'s listeners remains, so does
     /// its state.
-    #[must_use]
     pub fn succeeds(&self, other: &Self) -> bool {
         let both_identified = !self.listeners.is_empty() && !other.listeners.is_empty();
         both_identified && (self.boot != other.boot || self.listeners.is_disjoint(&other.listeners))

@@ -41,7 +41,6 @@ pub struct Probe {
 
 impl Probe {
     /// Without `liveness`, the application always counts as alive.
-    #[must_use]
     pub fn new(liveness: Option<Liveness>, ip: String) -> Self {
         Self { liveness, ip, failures: Mutex::default(), due_signal: Notify::new(), app: OnceLock::new() }
     }

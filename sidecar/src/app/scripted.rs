@@ -85,13 +85,11 @@ impl ScriptedApp {
     }
 
     /// Number of connections opened so far.
-    #[must_use]
     pub fn connections(&self) -> usize {
         self.state.lock().connections
     }
 
     /// The positions delivered to the current instance.
-    #[must_use]
     pub fn current_positions(&self) -> Vec<u64> {
         let state = self.state.lock();
         state.delivered.iter().skip(state.lost).map(|(position, _)| position.0).collect()
@@ -103,13 +101,11 @@ impl ScriptedApp {
     }
 
     /// Every delivery received so far, in order, including retries.
-    #[must_use]
     pub fn delivered(&self) -> Vec<(Position, Bytes)> {
         self.state.lock().delivered.clone()
     }
 
     /// The positions of [`ScriptedApp::delivered`].
-    #[must_use]
     pub fn positions(&self) -> Vec<u64> {
         self.state.lock().delivered.iter().map(|(position, _)| position.0).collect()
     }

@@ -68,7 +68,6 @@ impl KafkaLog {
     }
 
     /// Returns the producer so that other writers to the same brokers can share its threads and buffers.
-    #[must_use]
     pub fn producer(&self) -> Producer {
         self.producer.clone()
     }
@@ -145,7 +144,6 @@ impl Log for KafkaLog {
     }
 }
 
-#[derive(Debug)]
 struct KafkaReader {
     reader: decree_kafka::Reader,
     blocked: BlockedOperations,

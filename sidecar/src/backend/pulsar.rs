@@ -41,7 +41,6 @@ pub struct PulsarLog {
 impl PulsarLog {
     /// A handle to the log with `expected_id`, or to the first one that it finds in the topic. It never reads or
     /// acknowledges an entry of another log.
-    #[must_use]
     pub fn new(connection: Connection, topic: String, expected_id: Option<String>) -> Self {
         let producer = Producer::new(connection.clone(), topic.clone());
         Self { connection, topic, expected_id, producer, tail: OnceCell::new() }
@@ -115,7 +114,6 @@ async fn read_ahead(mut reader: LogReader, batches: mpsc::Sender<ReadResult>) {
     }
 }
 
-#[derive(Debug)]
 struct PulsarReader {
     tail: Arc<Tail>,
     batches: mpsc::Receiver<ReadResult>,

@@ -287,19 +287,16 @@ impl RaftLog {
     }
 
     /// Returns the member ID, which is generated when the disk is initialized.
-    #[must_use]
     pub fn id(&self) -> MemberId {
         self.node.id()
     }
 
     /// Returns the settings that the member was opened with.
-    #[must_use]
     pub fn settings(&self) -> Settings {
         self.settings
     }
 
     /// Whether the disk holds any Raft state: log entries or a vote.
-    #[must_use]
     pub fn has_state(&self) -> bool {
         self.node.store.has_state()
     }
@@ -313,7 +310,6 @@ impl RaftLog {
     }
 
     /// Returns this member's view of the group.
-    #[must_use]
     pub fn view(&self) -> View {
         view::view(&self.node)
     }
@@ -327,7 +323,6 @@ impl RaftLog {
     }
 
     /// Returns a warning if the disk is full or nearly full.
-    #[must_use]
     pub fn disk_warning(&self) -> Option<Trouble> {
         self.node.room.trouble()
     }
@@ -354,7 +349,6 @@ impl RaftLog {
     }
 
     /// Returns the address overrides that the operator has set for other members.
-    #[must_use]
     pub fn addresses(&self) -> &AddressBook {
         &self.node.places
     }
@@ -385,7 +379,6 @@ impl RaftLog {
     }
 
     /// Whether this member is a voter in the latest configuration that it knows.
-    #[must_use]
     pub(crate) fn is_voter(&self) -> bool {
         let metrics = self.node.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -408,7 +401,6 @@ impl RaftLog {
 
     /// Whether `pod` may send RPCs as `member`. Returns `false` if the member is known to belong to another
     /// pod.
-    #[must_use]
     pub(crate) fn may_act_as(&self, pod: &str, member: MemberId) -> bool {
         let metrics = self.node.raft.metrics();
         let metrics = metrics.borrow_watched();

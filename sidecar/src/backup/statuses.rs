@@ -40,7 +40,6 @@ impl RecordedStatuses {
     }
 
     /// Whether `class` aborted its response to the command at `position`, after sending the recorded status.
-    #[must_use]
     pub fn is_aborted(&self, class: &str, position: Position) -> bool {
         let attempts =
             self.0.get(class).and_then(|class| class.aborts.get(&(position, class.get(position)?)));
@@ -48,7 +47,6 @@ impl RecordedStatuses {
     }
 
     /// The recorded status of the command at `position`, if `class` has one that may be compared.
-    #[must_use]
     pub fn get(&self, class: &str, position: Position) -> Option<u16> {
         self.0.get(class)?.get(position)
     }

@@ -70,7 +70,6 @@ pub enum Error {
 
 impl Credentials {
     /// Builds the connection settings for the brokers in `kafka`.
-    #[must_use]
     pub fn connection(&self, kafka: &document::Kafka, client_id: String) -> Connection {
         let servers = kafka.bootstrap_servers.iter().cloned();
         Connection::plain(servers, client_id).secured(self.tls.clone(), self.sasl.clone())

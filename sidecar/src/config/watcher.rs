@@ -55,7 +55,6 @@ pub struct Watch {
 impl Watch {
     /// Creates the watcher and loads the configuration synchronously. `class` is this pod's class, or `None`
     /// if the engine has only one.
-    #[must_use]
     pub fn new(path: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
         let (sender, config_updates) = watch::channel(State::default());
         let mut watch = Self { path, class, last_read: None, sender };

@@ -78,7 +78,6 @@ impl ExportFile {
         Ok(Self { content: Arc::new(content), facts })
     }
 
-    #[must_use]
     pub fn summary(&self) -> &Summary {
         &self.content.indexed.summary
     }

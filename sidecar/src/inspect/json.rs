@@ -23,7 +23,6 @@ use crate::util::readable;
 const MAX_INLINE_BYTES: usize = 1 << 20;
 
 /// Encodes a log entry as one line of JSON.
-#[must_use]
 pub fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation) -> String {
     let mut out = Map::new();
     out.insert("position".into(), json!(entry.position));
@@ -154,7 +153,6 @@ fn is_json(content_type: Option<&str>) -> bool {
 }
 
 /// Encodes the application's response.
-#[must_use]
 pub(crate) fn outcome(outcome: &Outcome) -> Map<String, Value> {
     let mut out = Map::new();
     out.insert("status".into(), json!(outcome.status));

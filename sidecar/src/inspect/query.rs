@@ -93,7 +93,6 @@ impl Error {
 
 impl Lookup {
     /// The route that returns the [`Story`](super::Story).
-    #[must_use]
     pub fn target(&self) -> String {
         target("/v1/inspect/story", self)
     }
@@ -101,7 +100,6 @@ impl Lookup {
 
 impl Query {
     /// The route that returns the [`Page`].
-    #[must_use]
     pub fn target(&self) -> String {
         target("/v1/inspect/commands", self)
     }
@@ -122,7 +120,6 @@ impl Query {
 
 impl Page {
     /// Whether asking the same agent again gives a more complete page.
-    #[must_use]
     pub fn is_indexing(&self) -> bool {
         self.notes.iter().any(|note| note == NOT_INDEXED)
     }

@@ -36,7 +36,6 @@ const PLAIN_HEADERS: [&str; 14] = [
 
 impl Payload {
     /// Decodes the declared charset, and cuts a large or binary body.
-    #[must_use]
     pub fn new(content_type: Option<&str>, body: &[u8]) -> Self {
         let Readable { text, is_binary, is_cut } = Readable::new(content_type, body);
         let content_type = content_type.map(str::to_owned);
@@ -44,19 +43,16 @@ impl Payload {
     }
 
     /// Like [`Self::new`], for a body that may be compressed.
-    #[must_use]
     pub fn decompressed(content_type: Option<&str>, content_encoding: Option<&str>, body: &[u8]) -> Self {
         Self::new(content_type, &readable::decompressed(content_encoding, body))
     }
 
     /// Whether decompression may have stopped early, so that the body has more than [`Self::bytes`].
-    #[must_use]
     pub fn may_be_larger(&self) -> bool {
         self.bytes == MAX_DECOMPRESSED_BYTES as u64 + 1
     }
 
     /// The decoded fields of a URL-encoded or multipart form. Empty for any other body.
-    #[must_use]
     pub fn form(&self) -> Vec<FormField> {
         form::fields(self.content_type.as_deref().unwrap_or_default(), &self.text)
     }
@@ -64,7 +60,6 @@ impl Payload {
 
 impl Response {
     /// Hides credentials, decodes and cuts the body, and reassembles a model's stream. Names are in lower case.
-    #[must_use]
     pub fn new(status: u16, headers: &[(String, Bytes)], body: &[u8]) -> Self {
         let mut content_types = headers.iter().filter(|(name, _)| name == CONTENT_TYPE);
         let content_type = content_types.find_map(|(_, value)| str::from_utf8(value).ok());

@@ -239,7 +239,6 @@ impl Story {
     }
 
     /// Whether asking the same agent again gives a more complete story.
-    #[must_use]
     pub fn is_indexing(&self) -> bool {
         self.notes.iter().any(|note| note == NOT_INDEXED)
     }

@@ -13,7 +13,7 @@ use crate::backup::tests::engine::Engine;
 use crate::protocol::note::{Content, HandoverNote, HistoryRecord};
 use crate::protocol::subscriptions::fixtures::event_record;
 use crate::protocol::subscriptions::record::Sent;
-use crate::snapshot::command::{StoredCalls, StoredCommand};
+use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{AppState, Segment};
 use crate::snapshot::part::PartWriter;
 
@@ -212,11 +212,8 @@ async fn a_command_before_the_log_comes_from_a_snapshot_or_is_reported_as_trimme
         log_time: 20,
         identity: Identity { source: "s".into(), id: "2".into() },
         succeeded: Some(true),
-        stream_stop: None,
-        aborted_status: None,
-        calls: StoredCalls::default(),
-        response: None,
         command: Command { extensions: [(name::ENTROPY.into(), "hunter2".into())].into(), ..post("2", "/") },
+        ..StoredCommand::default()
     };
     let mut part = PartWriter::create(&staging, manifest.id.part_name("commands")).unwrap();
     part.record(&[&stored.encode().unwrap()]).unwrap();

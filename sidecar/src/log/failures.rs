@@ -71,7 +71,6 @@ impl BlockedOperations {
     }
 
     /// Returns a user-facing report for each blocked operation.
-    #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let blocked = self.0.lock();
         let trouble = |(operation, why): (&Operation, &String)| Trouble {

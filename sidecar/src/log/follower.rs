@@ -13,10 +13,16 @@ use super::{Batch, Error, Log, Reader};
 ///
 /// Every call must pass the same log. A new reader does not notice that the log was recreated, so a caller that
 /// depends on the incarnation must check it after [`Self::open`].
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Follower {
     position: Position,
     reader: Option<Box<dyn Reader>>,
+}
+
+impl std::fmt::Debug for Follower {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Follower").finish_non_exhaustive()
+    }
 }
 
 impl Follower {

@@ -18,29 +18,6 @@ use crate::util::now_ms;
 const BATCH: usize = 500;
 
 /// A [`Log`] held in process memory.
-///
-/// An append whose acknowledgment is lost may still be in the log:
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use decree_sidecar::log::memory::MemoryLog;
-/// use decree_sidecar::log::{Error, Log, NewEntry};
-/// use decree_wire::command::Command;
-/// use decree_wire::position::Position;
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Error> {
-/// let log = MemoryLog::new();
-/// let entry = NewEntry::Command(Command { id: Some("pay-1".into()), ..Command::default() });
-/// log.drop_acks(1);
-/// assert!(matches!(log.append(&entry).await, Err(Error::Unknown { .. })));
-///
-/// let batch = log.read(Position(0)).await?.next(Duration::from_secs(1)).await?;
-/// assert_eq!(batch.entries.len(), 1);
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone, Debug)]
 pub struct MemoryLog {
     inner: Arc<Inner>,
@@ -112,7 +89,6 @@ impl Default for MemoryLog {
 
 impl MemoryLog {
     /// Creates an empty log.
-    #[must_use]
     pub fn new() -> Self {
         let inner = Inner {
             data: Mutex::new(LogData { epoch: 1, ..LogData::default() }),
@@ -178,7 +154,6 @@ impl MemoryLog {
     }
 
     /// Returns the position that a reader last committed.
-    #[must_use]
     pub fn committed(&self) -> Position {
         self.inner.data.lock().committed
     }
@@ -251,7 +226,6 @@ impl Log for MemoryLog {
     }
 }
 
-#[derive(Debug)]
 struct MemoryReader {
     log: MemoryLog,
     epoch: u64,

@@ -78,7 +78,6 @@ impl Log for ShiftedLog {
     }
 }
 
-#[derive(Debug)]
 struct ShiftedReader {
     inner: Box<dyn Reader>,
     shift: Shift,

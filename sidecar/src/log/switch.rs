@@ -17,7 +17,6 @@ pub(crate) struct SwitchableLog(watch::Sender<Arc<dyn Log>>);
 
 impl SwitchableLog {
     /// Wraps the initial connection.
-    #[must_use]
     pub(crate) fn new(log: Arc<dyn Log>) -> Self {
         Self(watch::Sender::new(log))
     }
@@ -74,7 +73,6 @@ impl Log for SwitchableLog {
     }
 }
 
-#[derive(Debug)]
 struct SwitchReader {
     connection: watch::Receiver<Arc<dyn Log>>,
     reader: Box<dyn Reader>,

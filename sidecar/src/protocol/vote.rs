@@ -27,9 +27,10 @@ pub(crate) struct CheckContext {
 }
 
 /// What an agent knows against its own state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Standing {
+    #[default]
     Sound,
     /// Only that another agent has differed.
     Disputed,

@@ -96,6 +96,12 @@ pub(super) struct Peers {
     pub(super) has_state_check: bool,
 }
 
+impl Default for Peers {
+    fn default() -> Self {
+        Self::new(None)
+    }
+}
+
 impl Peers {
     pub(super) fn new(stored: Option<Dispute>) -> Self {
         let is_outvoted = stored.as_ref().is_some_and(|dispute| dispute.is_outvoted);

@@ -61,7 +61,6 @@ impl Handle {
     }
 
     /// Subscribes to the replica's progress.
-    #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.state.status.subscribe()
     }
@@ -100,7 +99,6 @@ impl Handle {
 
     /// Whether a delivery is in flight or has just finished, in which case its waiters are about to be
     /// notified.
-    #[must_use]
     pub fn is_delivering(&self) -> bool {
         self.state.status.read().delivery.worked_since(Instant::now() - RECORD_LATENCY)
     }

@@ -26,7 +26,6 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A verified log, open for reading.
-#[derive(Debug)]
 pub(super) struct VerifiedLog {
     pub(super) lineage: Lineage,
     pub(super) reader: Box<dyn Reader>,

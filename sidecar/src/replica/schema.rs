@@ -15,7 +15,7 @@ use crate::log::EntryFingerprint;
 use crate::util::buffer::BufferedBytes;
 
 /// The replica's checkpoint. Written atomically with each entry's other changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
     /// The incarnation of the log being applied.
     pub(crate) incarnation: Incarnation,
@@ -85,19 +85,7 @@ pub(crate) struct Retained {
 
 impl Checkpoint {
     pub(crate) fn new(incarnation: Incarnation) -> Self {
-        Self {
-            incarnation,
-            last: None,
-            log_time: 0,
-            chain: Chain::default(),
-            floor: Position(0),
-            swept: Position(0),
-            kept: Retained::default(),
-            instance: None,
-            reached: false,
-            rebuilding: false,
-            ended: 0,
-        }
+        Self { incarnation, ..Self::default() }
     }
 
     /// Encodes compactly, because the checkpoint is written with every entry.

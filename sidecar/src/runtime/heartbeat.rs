@@ -25,7 +25,6 @@ const RESPONSE_REPEATS: u64 = 3;
 const MIN_REPORTED_SPACING_MS: u64 = 10_000;
 
 /// Builds a heartbeat from the agent's current state.
-#[must_use]
 pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
     let progress = agent.progress();
     let known = progress.as_ref();

@@ -25,7 +25,6 @@ pub fn prepare() {
 }
 
 /// Logs the error, if there is one.
-#[must_use]
 pub fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -15,7 +15,6 @@ const HOP_BY_HOP: [&str; 9] = [
 ];
 
 /// Whether the lowercase `name` is hop-by-hop, either always or because `Connection` lists it.
-#[must_use]
 pub(super) fn is_hop_by_hop(headers: &HeaderMap, name: &str) -> bool {
     let listed = || {
         headers

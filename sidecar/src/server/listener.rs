@@ -51,7 +51,6 @@ pub struct Limits {
 
 impl Limits {
     /// Creates limits with the given connection limit and the default timeouts.
-    #[must_use]
     pub const fn new(connections: usize) -> Self {
         Self { connections, patience: Timeouts::DEFAULT }
     }

@@ -7,7 +7,6 @@ use http::HeaderMap;
 use crate::proposal::{DEFAULT_WAIT, MAX_WAIT, Wait};
 
 /// Returns the requested wait. Unrecognized preferences are ignored, as the RFC requires.
-#[must_use]
 pub(crate) fn wait(headers: &HeaderMap) -> Wait {
     let limit = seconds(headers).map_or(DEFAULT_WAIT, Duration::from_secs).min(MAX_WAIT);
     if preferences(headers).any(|preference| preference.eq_ignore_ascii_case("respond-async")) {

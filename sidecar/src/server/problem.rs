@@ -50,7 +50,6 @@ impl Problem {
     }
 
     /// Creates a problem whose `type` URI ends in `name`.
-    #[must_use]
     pub fn new(status: StatusCode, name: &str, title: &'static str, detail: impl Into<String>) -> Self {
         let kind = format!("{TYPE}{name}");
         let detail = detail.into();
@@ -67,38 +66,32 @@ impl Problem {
     }
 
     /// 503: a temporary failure.
-    #[must_use]
     pub fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this agent is unavailable", detail)
             .retry_after(1)
     }
 
     /// 503 with the reason and message of a problem that the agent reports.
-    #[must_use]
     pub(crate) fn from_trouble(trouble: &Trouble) -> Self {
         Self::unavailable(trouble.message.clone()).with_reason(&trouble.reason).retry_after(5)
     }
 
     /// 429: a quota or a concurrency or memory limit was reached.
-    #[must_use]
     pub(crate) fn over_quota(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "over-quota", "too many requests", detail).retry_after(1)
     }
 
     /// 413: the body exceeds the size limit.
-    #[must_use]
     pub(crate) fn too_large(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "the command is too large", detail)
     }
 
     /// 404: no such endpoint.
-    #[must_use]
     pub(crate) fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not-found", "not found", detail)
     }
 
     /// 400: the request is malformed.
-    #[must_use]
     pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad-request", "invalid request", detail)
     }

@@ -38,7 +38,6 @@ struct AcceptedBody<'a> {
 }
 
 /// Builds the response: the application's outcome, or 202 if the client waited only for the commit.
-#[must_use]
 pub fn respond(result: ProposalResponse) -> Response {
     let mut response = match result.outcome {
         Some(outcome) => outcome_response(outcome),
@@ -59,7 +58,6 @@ pub fn respond(result: ProposalResponse) -> Response {
 }
 
 /// Encodes a command id as a header value.
-#[must_use]
 pub(crate) fn encode_id(id: &str) -> Option<HeaderValue> {
     // `Cow` avoids an allocation in the common case where nothing needs encoding.
     HeaderValue::from_str(&Cow::from(utf8_percent_encode(id, ID_ENCODE_SET))).ok()

@@ -42,7 +42,6 @@ pub struct StoredSnapshot {
 
 impl StoredSnapshot {
     /// Returns `None` unless the object is an intact manifest.
-    #[must_use]
     pub fn read(name: &str, content: &[u8]) -> Option<Self> {
         let manifest: Manifest = checked_json::decode(name, content).ok()?;
         Some(Self {

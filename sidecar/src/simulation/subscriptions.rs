@@ -45,7 +45,6 @@ pub struct AppendedEvents {
 
 impl AppendedEvents {
     /// Returns `None` for any other record.
-    #[must_use]
     pub fn read(record: &Command) -> Option<Self> {
         let Record { subscription, agent, step } = Record::read(&Body::Command(record.clone()))?;
         let Step::Append(append) = step else { return None };
@@ -54,7 +53,6 @@ impl AppendedEvents {
     }
 
     /// The causes of the record's events that are listed as refused instead of being sent.
-    #[must_use]
     pub fn withheld(record: &Command) -> Vec<Position> {
         let Some(Record { step: Step::Append(append), .. }) = Record::read(&Body::Command(record.clone()))
         else {

@@ -28,7 +28,7 @@ const RESPONSE_FORMAT: u8 = 1;
 const ROUTES_FORMAT: u8 = 2;
 
 /// A command that the application processed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredCommand {
     pub(crate) position: Position,
     /// The monotonic log time that it was delivered with.
@@ -237,16 +237,13 @@ mod tests {
             log_time: 1,
             identity: Identity { source: "s".into(), id: "i".into() },
             succeeded: Some(true),
-            stream_stop: None,
-            aborted_status: None,
-            calls: StoredCalls::default(),
-            response: None,
             command: Command {
                 version: Some(2),
                 request: Some(request),
                 payload: "p".into(),
                 ..Command::default()
             },
+            ..StoredCommand::default()
         };
         let bytes = b"\x07\x02\x01s\x01i\x01\0\0\0\x01\x02\0\0\0\x01\x03PUT\x02/a\x01\x01h\x01v\x01p";
         assert_eq!(stored.clone().encode().unwrap(), bytes);
@@ -317,11 +314,8 @@ mod tests {
                 log_time: 1,
                 identity: Identity { source: "s".into(), id: "i".into() },
                 succeeded: Some(true),
-                stream_stop: None,
-                aborted_status: None,
-                calls: StoredCalls::default(),
-                response: None,
                 command: Command { request, ..Command::default() },
+                ..StoredCommand::default()
             };
             StoredCommand::decode(&stored.encode().unwrap())
         };

@@ -48,11 +48,8 @@ pub fn encode_stored_command(command: Command) -> Vec<u8> {
         log_time: 1,
         identity,
         succeeded: Some(true),
-        stream_stop: None,
-        aborted_status: None,
-        calls: Default::default(),
-        response: None,
         command,
+        ..StoredCommand::default()
     };
     stored.encode().expect("encode the command")
 }

@@ -23,7 +23,7 @@ pub(super) struct Postponement {
 }
 
 /// The snapshot settings of one agent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) engine: EngineName,
     /// The pod's name.
@@ -57,21 +57,7 @@ pub(crate) struct Bucket {
 impl Settings {
     /// The default settings, without any class.
     pub(super) fn new(engine: EngineName) -> Self {
-        Self {
-            engine,
-            agent: String::new(),
-            class: String::new(),
-            classes: Vec::new(),
-            stores_log: false,
-            configured: Snapshots::default(),
-            access_key: None,
-            tls: Tls::default(),
-            previous: Vec::new(),
-            max_replay: None,
-            retention: None,
-            first_position: Position(0),
-            pinning: None,
-        }
+        Self { engine, ..Self::default() }
     }
 
     /// Leaves out the snapshots that are kept only for retention. `snapshots` is ordered oldest first.

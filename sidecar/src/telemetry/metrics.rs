@@ -93,7 +93,6 @@ impl Default for Metrics {
 // Defined here so that the Raft backend does not depend on the registry, which reads from that backend.
 impl Refusals {
     /// Counts rejected peers in `metrics`.
-    #[must_use]
     pub fn new(metrics: Metrics) -> Self {
         Self::counted_in(metrics.peer_refusals)
     }
@@ -118,7 +117,6 @@ impl Metrics {
     }
 
     /// The Raft member's metrics.
-    #[must_use]
     pub fn raft(&self) -> &MemberMetrics {
         &self.raft
     }

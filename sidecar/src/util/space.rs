@@ -88,7 +88,6 @@ impl Space {
     }
 
     /// Whether the free space exceeds the smaller of `reserve` and `size / part`.
-    #[must_use]
     pub(crate) fn exceeds(self, reserve: u64, part: u64) -> bool {
         self.free > reserve.min(self.size / part)
     }

@@ -2,19 +2,16 @@
 
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::position::EngineName;
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use decree_wire::settings::{ClassSettings, Settings};
 
 /// The settings that the operator gives a new engine `shop/policy` with these classes, in the cluster `c`.
 pub(crate) fn settings(classes: &[&str]) -> Settings {
     Settings {
         engine: EngineName { namespace: "shop".into(), name: "policy".into() },
         cluster: "c".into(),
-        version: None,
         level: Some(PROTOCOL_LEVEL),
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
         classes: classes.iter().map(|name| ((*name).to_owned(), class())).collect(),
+        ..Settings::default()
     }
 }
 

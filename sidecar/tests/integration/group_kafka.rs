@@ -47,11 +47,7 @@ impl Topics {
         Members::fixed(3, Durability::Published, |document| {
             document.kafka = Some(Kafka {
                 bootstrap_servers: self.connection.bootstrap_servers.clone(),
-                topic: String::new(),
-                topic_id: None,
-                heartbeats: String::new(),
-                tls: None,
-                sasl: None,
+                ..Kafka::default()
             });
             let group = document.group.as_mut().unwrap();
             group.ingest = Some(Ingest { topic: self.proposals.clone(), topic_id: None });

@@ -14,17 +14,17 @@ use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::backend::kafka::{KafkaLog, Settings as LogSettings};
 use decree_sidecar::log::failures::BlockedOperations;
 use decree_sidecar::log::{Log, NewEntry};
-use decree_sidecar::replica::{Config, Handle, Progress, Replica, Resolution, Wiring};
+use decree_sidecar::replica::{Config, Progress, Resolution};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
 use decree_wire::position::{Incarnation, Position};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinHandle};
-use tokio_util::sync::CancellationToken;
+use tokio::task::AbortHandle;
 use uuid::Uuid;
 
+use crate::support::agent::Agent;
 use crate::support::kafka::{bootstrap_servers, overwrite_in_segment};
 use crate::support::replica::{app_settings, replica_config};
 use crate::support::settings::log_settings;
@@ -55,41 +55,15 @@ async fn create_topic(admin: &Admin, propagation: &PropagationWaiter, topic: &st
     Incarnation(propagation.wait_created(topic).await.unwrap())
 }
 
-struct Agent {
-    handle: Handle,
-    stop: CancellationToken,
-    task: JoinHandle<()>,
-}
-
-impl Agent {
-    fn start(
-        log: &Arc<KafkaLog>,
-        port: u16,
-        state: &Path,
-        expected: &watch::Sender<Option<Incarnation>>,
-    ) -> Self {
-        let config = Config { expected: expected.subscribe(), ..replica_config(state) };
-        let app = Arc::new(HttpApp::new(app_settings(port)));
-        let detector = Arc::new(KernelDetector::new(port));
-        let (replica, handle) = Replica::open(config, log.clone(), app, detector, Wiring::default()).unwrap();
-        let stop = CancellationToken::new();
-        let run = replica.run(stop.clone());
-        Self { handle, stop, task: tokio::spawn(async move { run.await.unwrap() }) }
-    }
-
-    async fn until(&self, condition: impl Fn(&Progress) -> bool) -> Progress {
-        let mut progress = self.handle.progress();
-        let result = tokio::time::timeout(LIMIT, progress.wait_for(|p| condition(p))).await;
-        match result {
-            Ok(progress) => progress.unwrap().clone(),
-            Err(_) => panic!("timed out: {:#?}", self.handle.progress().borrow().clone()),
-        }
-    }
-
-    async fn stop(self) {
-        self.stop.cancel();
-        self.task.await.unwrap();
-    }
+fn start_agent(
+    log: &Arc<KafkaLog>,
+    port: u16,
+    state: &Path,
+    expected: &watch::Sender<Option<Incarnation>>,
+) -> Agent {
+    let config = Config { expected: expected.subscribe(), ..replica_config(state) };
+    let app = Arc::new(HttpApp::new(app_settings(port)));
+    Agent::start(config, log.clone(), app, Arc::new(KernelDetector::new(port)))
 }
 
 async fn append(log: &KafkaLog, n: usize) -> Position {
@@ -115,7 +89,7 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     let folder = tempfile::tempdir().unwrap();
     let (port, listening) = application(0, applied.clone());
 
-    let agent = Agent::start(&log, port, folder.path(), &expected);
+    let agent = start_agent(&log, port, folder.path(), &expected);
     let mut last = Position(0);
     for n in 0..20 {
         last = append(&log, n).await;
@@ -125,7 +99,7 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     agent.until(|p| p.caught_up() && p.state == State::Running).await;
     agent.stop().await;
 
-    let agent = Agent::start(&log, port, folder.path(), &expected);
+    let agent = start_agent(&log, port, folder.path(), &expected);
     for n in 20..25 {
         last = append(&log, n).await;
     }
@@ -182,7 +156,7 @@ async fn the_replica_waits_before_a_damaged_command_until_the_segment_is_repaire
     let folder = tempfile::tempdir().unwrap();
     let (port, _) = application(0, applied.clone());
 
-    let agent = Agent::start(&log, port, folder.path(), &expected);
+    let agent = start_agent(&log, port, folder.path(), &expected);
     let message = format!("{topic} at offset 2: the broker has a damaged record batch");
     let reports_damage = |progress: &Progress| {
         progress.trouble.as_ref().is_some_and(|trouble| trouble.message.contains(&message))

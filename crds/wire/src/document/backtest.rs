@@ -48,7 +48,6 @@ pub struct WholeOutcome {
 
 impl WholeOutcome {
     /// Its file, given [`Backtest::file`]. That appears only once it is complete.
-    #[must_use]
     pub fn file(outcomes: &Path) -> PathBuf {
         outcomes.with_extension("whole")
     }
@@ -71,7 +70,6 @@ pub struct CommandOutcome {
 
 impl CommandOutcome {
     /// Describes a command that has no response yet.
-    #[must_use]
     pub fn new(position: Position, command: &Command) -> Self {
         let excerpt =
             |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(EXCERPT_BYTES)]).into_owned();

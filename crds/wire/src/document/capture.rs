@@ -10,23 +10,6 @@ use super::rule::Rule;
 use crate::attributes::{HTTP_PREFIX, header, name};
 use crate::digest_ignore::is_pointer;
 
-/// Headers that concern one connection, or the framing or encoding of one message. No delivery repeats them.
-const NOT_DELIVERED: [&str; 13] = [
-    "accept-encoding",
-    "connection",
-    "content-length",
-    "expect",
-    "http2-settings",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
-
 /// The settings of one class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -80,7 +63,6 @@ pub struct Exception {
 
 impl RuleExceptions {
     /// Pairs a rule with its exceptions.
-    #[must_use]
     pub fn new(rule: Rule, except: Vec<Exception>) -> Self {
         Self { rule, except, enrich: Vec::new() }
     }
@@ -88,14 +70,12 @@ impl RuleExceptions {
 
 impl CaptureSettings {
     /// Returns whether `storeHeaders` names this header.
-    #[must_use]
     pub fn stores(&self, name: &str) -> bool {
         self.store_headers.iter().any(|stored| stored.eq_ignore_ascii_case(name))
     }
 
     /// Returns a message for each invalid enrichment, beginning with the field's name. `upstreams` are the names of the
     /// engine's upstreams.
-    #[must_use]
     pub fn enrichment_errors(&self, upstreams: &[&str]) -> Vec<String> {
         let mut errors = ValidationErrors::default();
         enrich::check(&mut errors, "enrich", &self.enrich, upstreams);
@@ -106,7 +86,6 @@ impl CaptureSettings {
     }
 
     /// Returns a message for each other validation error, beginning with the field's name under `replicate`.
-    #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = ValidationErrors::default();
         for name in &self.store_headers {
@@ -142,7 +121,9 @@ impl CaptureSettings {
 pub(super) fn check_header(errors: &mut ValidationErrors, field: &str, text: &str) {
     let why = match text.parse::<HeaderName>().as_ref().map(HeaderName::as_str) {
         Err(_) => "is not a valid header name",
-        Ok(name) if NOT_DELIVERED.contains(&name) => "applies only between the client and the sidecar",
+        Ok(name) if header::NOT_DELIVERED.contains(&name) => {
+            "applies only between the client and the sidecar"
+        }
         Ok(name) if is_reserved(name) => "is reserved for Decree",
         Ok(_) => return,
     };

@@ -29,13 +29,11 @@ pub struct SigV4 {
 
 impl Egress {
     /// The name of the file with the access key, if there is one.
-    #[must_use]
     pub fn access_key(&self) -> Option<&String> {
         self.sigv4.as_ref()?.access_key.as_ref()
     }
 
     /// Why these settings are invalid for an upstream at `url`. The message starts with the field's name.
-    #[must_use]
     pub fn validation_error(&self, url: &str) -> Option<&'static str> {
         let is_name = |name: &str| {
             !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')

@@ -42,7 +42,6 @@ pub struct Events {
 
 impl Events {
     /// The compacted topic that records how far each class has emitted.
-    #[must_use]
     pub fn cursors_topic(&self) -> String {
         format!("{}.cursors", self.topic)
     }
@@ -232,7 +231,6 @@ impl Features {
     }
 
     /// Returns a message for each validation error. Each starts with the field's path in the engine's spec.
-    #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = ValidationErrors(Vec::new());
         if let Some(settings) = &self.conflict_free {

@@ -11,7 +11,7 @@ use crate::settings::{EngineSettings, Settings};
 use crate::subscription::path_error;
 
 /// Configuration of the Raft group formed by the engine's sidecars.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
     /// The `ConsensusGroup`'s name.
@@ -135,7 +135,6 @@ pub struct FixedMember {
 
 impl Group {
     /// Returns a message for each validation error.
-    #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = Vec::new();
         let mut check = |ok: bool, message: &str| {

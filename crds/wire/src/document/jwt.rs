@@ -30,13 +30,11 @@ pub struct Jwt {
 
 impl Jwt {
     /// The name of the header in which a command carries the subject.
-    #[must_use]
     pub fn header(&self) -> &str {
         self.subject_header.as_deref().unwrap_or("X-Forwarded-User")
     }
 
     /// Returns whether `subjects` has this subject, or a prefix of it that is followed by `*`.
-    #[must_use]
     pub fn allows(&self, subject: &str) -> bool {
         self.subjects.iter().any(|allowed| match allowed.strip_suffix('*') {
             Some(prefix) => subject.starts_with(prefix),

@@ -12,7 +12,6 @@ const FIELD_HEADERS: [&str; 5] = [CONTENT_TYPE, TRACEPARENT, TRACESTATE, "ce-id"
 
 impl Concurrency {
     /// Returns a message for each validation error, beginning with the field's name under `replicate` or `apply`.
-    #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = ValidationErrors::default();
         let range = format!("must be from 1 to {MAX_CONCURRENCY}");

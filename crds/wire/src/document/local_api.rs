@@ -20,7 +20,6 @@ pub struct LocalApi {
 }
 
 /// The token in a file: at least 32 visible ASCII characters. Surrounding whitespace is ignored.
-#[must_use]
 pub fn parse_token(bytes: &[u8]) -> Option<&str> {
     let token = std::str::from_utf8(bytes).ok()?.trim();
     (token.len() >= MIN_TOKEN_LENGTH && token.bytes().all(|byte| byte.is_ascii_graphic())).then_some(token)

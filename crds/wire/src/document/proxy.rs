@@ -66,13 +66,11 @@ pub struct Authorize {
 
 impl Proxy {
     /// The limit on a replicated request's body in bytes.
-    #[must_use]
     pub fn max_body(&self) -> usize {
         self.max_body_bytes.unwrap_or(DEFAULT_MAX_BODY)
     }
 
     /// Returns a message for each validation error, beginning with the field's name under `replicate`.
-    #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = ValidationErrors::default();
         errors.require(

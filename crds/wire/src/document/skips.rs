@@ -62,13 +62,11 @@ pub struct UnaffectedClasses(BTreeMap<String, Vec<Place>>);
 
 impl UnaffectedClasses {
     /// Returns whether every skip concerns every class.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns whether `class` is known not to receive the command.
-    #[must_use]
     pub fn contains(&self, class: &str, place: &Place) -> bool {
         self.0.get(class).is_some_and(|places| places.contains(place))
     }
@@ -91,7 +89,6 @@ impl UnaffectedClasses {
 
 impl Place {
     /// Returns whether this refers to `position` as assigned in epoch `log`.
-    #[must_use]
     pub fn is(&self, log: &Incarnation, position: Position) -> bool {
         self.position == position && self.log == *log
     }
@@ -99,19 +96,16 @@ impl Place {
 
 impl Skips {
     /// Returns whether no command is held or skipped.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Returns whether the command is skipped.
-    #[must_use]
     pub fn skips(&self, log: &Incarnation, position: Position) -> bool {
         self.skipped.iter().any(|place| place.is(log, position))
     }
 
     /// Returns whether the command must not be delivered because it is held or skipped.
-    #[must_use]
     pub fn holds_back(&self, log: &Incarnation, position: Position) -> bool {
         let held = self.withheld.as_ref().filter(|withheld| !withheld.released);
         held.is_some_and(|withheld| withheld.place.is(log, position)) || self.skips(log, position)

@@ -34,26 +34,22 @@ impl Default for Snapshots {
 impl Snapshots {
     /// Whether [`Self::every_commands`] has its default, which [pacing](crate::pacing) may override. The API server fills
     /// in defaults, so only another value shows that the user has chosen it.
-    #[must_use]
     pub fn has_default_count(&self) -> bool {
         self.every_commands == Self::default().every_commands
     }
 
     /// Whether the snapshots are in a bucket that all agents share, and not on each member's volume.
-    #[must_use]
     pub fn has_bucket(&self) -> bool {
         self.s3.is_some()
     }
 
     /// Names the place where the snapshots are stored. Credentials and the region are not part of it.
-    #[must_use]
     pub fn location(&self) -> String {
         self.s3.as_ref().map_or_else(|| "the pods' volumes".into(), S3::location)
     }
 
     /// What an agent reports once this location has replaced the previous buckets. It names the location, so that
     /// the operator cannot mistake it for the report about an earlier move.
-    #[must_use]
     pub fn moved_report(&self) -> Trouble {
         let message = format!("Every class can be rebuilt from the log and {}.", self.location());
         Trouble { reason: reason::SNAPSHOTS_MOVED.into(), message }
@@ -62,14 +58,12 @@ impl Snapshots {
 
 impl S3 {
     /// Who stores the bucket.
-    #[must_use]
     pub fn provider(&self) -> Provider {
         let mut others = [Provider::Azure, Provider::Gcs].into_iter();
         others.find(|provider| self.bucket.starts_with(provider.scheme())).unwrap_or_default()
     }
 
     /// The bucket's name without a scheme. In Azure, `ACCOUNT/CONTAINER`.
-    #[must_use]
     pub fn name(&self) -> &str {
         match self.provider() {
             Provider::S3 => &self.bucket,
@@ -78,7 +72,6 @@ impl S3 {
     }
 
     /// Names the server, the bucket and the prefix.
-    #[must_use]
     pub fn location(&self) -> String {
         let scheme = self.provider().scheme();
         let folders = std::iter::once(self.name()).chain(self.prefix.split('/'));
@@ -112,7 +105,6 @@ impl Provider {
     pub const ALL: &[Self] = &[Self::S3, Self::Azure, Self::Gcs];
 
     /// The provider's field in `spec.snapshots` and `spec.import`.
-    #[must_use]
     pub fn field(self) -> &'static str {
         match self {
             Self::S3 => "s3",
@@ -122,7 +114,6 @@ impl Provider {
     }
 
     /// How the URL of a bucket begins.
-    #[must_use]
     pub fn scheme(self) -> &'static str {
         match self {
             Self::S3 => "s3://",
@@ -132,13 +123,11 @@ impl Provider {
     }
 
     /// The value of [`S3::bucket`] for the bucket `name`.
-    #[must_use]
     pub fn qualify(self, name: &str) -> String {
         if self == Self::S3 { name.to_owned() } else { format!("{}{name}", self.scheme()) }
     }
 
     /// The kinds of [`credential`] that the provider takes, in the order of preference. S3 takes a pair of keys instead.
-    #[must_use]
     pub fn credentials(self) -> &'static [&'static str] {
         match self {
             Self::S3 => &[],

@@ -22,19 +22,16 @@ impl Default for StreamLimits {
 
 impl StreamLimits {
     /// Returns whether both limits are from one second to one day.
-    #[must_use]
     pub fn is_valid(&self) -> bool {
         [self.idle_timeout_ms, self.timeout_ms].iter().all(|limit| (1000..=86_400_000).contains(limit))
     }
 
     /// The longest time without data.
-    #[must_use]
     pub fn idle_timeout(&self) -> Duration {
         Duration::from_millis(self.idle_timeout_ms)
     }
 
     /// The longest total time. It is never shorter than the idle timeout.
-    #[must_use]
     pub fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms.max(self.idle_timeout_ms))
     }

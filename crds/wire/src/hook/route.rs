@@ -13,14 +13,12 @@ const MAX_PREFIX: usize = 512;
 pub const MAX_LIST: usize = 4096;
 
 /// What follows the address in the header [`ROUTES_HEADER`](super::ROUTES_HEADER).
-#[must_use]
 pub fn list(routes: &Routes) -> String {
     let pairs: Vec<_> = routes.iter().map(|(name, prefix)| format!("{name}={prefix}")).collect();
     pairs.join(" ")
 }
 
 /// Whether both URLs are valid, and have the same scheme, host and port. The path of neither matters.
-#[must_use]
 pub fn is_same_origin(left: &str, right: &str) -> bool {
     let origin = |url: &str| {
         let end = url.match_indices('/').nth(2).map_or(url.len(), |(slash, _)| slash);
@@ -38,7 +36,6 @@ pub struct Prefix {
 
 impl Prefix {
     /// `SCHEME://HOST[:PORT]`.
-    #[must_use]
     pub fn origin(&self) -> &str {
         &self.origin
     }

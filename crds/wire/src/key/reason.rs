@@ -52,7 +52,6 @@ impl Reason {
     ];
 
     /// The name in metrics and in the manual.
-    #[must_use]
     pub fn label(self) -> &'static str {
         match self {
             Self::Rule => "rule",

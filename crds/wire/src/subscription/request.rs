@@ -36,7 +36,6 @@ pub struct HandledRequest {
 
 impl Action {
     /// Parses a verb and its events: numbers with spaces or commas between them, or `all`.
-    #[must_use]
     pub fn parse(verb: &str, events: &str) -> Option<Self> {
         let events: Vec<_> = events.split([' ', ',']).filter(|event| !event.is_empty()).collect();
         match (verb.to_ascii_lowercase().as_str(), events.as_slice()) {
@@ -58,7 +57,6 @@ impl Request {
     pub const MAX_EVENTS: usize = 100;
 
     /// Parses text such as `3 skip pay 17` into the subscription's name and the request.
-    #[must_use]
     pub fn parse(text: &str) -> Option<(&str, Self)> {
         let words: Vec<_> = text.split_whitespace().collect();
         let [number, verb, subscription, events @ ..] = words.as_slice() else { return None };

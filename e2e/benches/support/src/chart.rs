@@ -21,7 +21,6 @@ const STYLE: &str = "text{font:13px Helvetica,Arial,sans-serif;fill:#1f2328}.tit
     .grid{stroke:#d1d9e0}.parity{stroke:#1f2328}.range{stroke:#80b8f0;stroke-width:6}circle{fill:#0550ae}";
 
 /// The records that have a row in the Markdown `page`. The others are variants, which only the results file keeps.
-#[must_use]
 pub fn shown_on(page: &str, mut records: Vec<Record>) -> Vec<Record> {
     records.retain(|record| page.contains(&format!("\n| {} |", record.work)));
     records

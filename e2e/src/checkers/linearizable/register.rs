@@ -77,7 +77,7 @@ pub(crate) fn contradiction(calls: &[Call<Register>]) -> Option<String> {
 }
 
 /// A put and the reads that returned its value.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Value<'a> {
     /// `None` for the initial value.
     put: Option<&'a Call<Register>>,
@@ -91,13 +91,7 @@ struct Value<'a> {
 /// Groups calls by value. A put without a response is ignored if its value was never read. Otherwise it ends
 /// with the first read of that value.
 fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, String> {
-    let before = Value {
-        put: None,
-        first_end: Duration::ZERO,
-        last_begin: Duration::ZERO,
-        ends_first: None,
-        begins_last: None,
-    };
+    let before = Value::default();
     let mut values = BTreeMap::from([(None, before)]);
     for call in calls {
         let Register::Put(number) = call.operation else { continue };

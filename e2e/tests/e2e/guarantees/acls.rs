@@ -9,8 +9,8 @@ use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::namespace::Namespace;
 
 use super::credentials::{
-    ENGINE, apply_engine_with_passwords, command, has_no_problems, propose, restart_counts, set_password,
-    wait_condition, wait_conditions_cleared, wait_no_problems, wait_problem,
+    ENGINE, apply_engine_with_passwords, command, ensure_no_restart, has_no_problems, propose,
+    restart_counts, set_password, wait_condition, wait_conditions_cleared, wait_no_problems, wait_problem,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -134,11 +134,7 @@ fn each_missing_acl_is_reported_until_it_is_granted() -> Result<()> {
         agents("--add", &["WRITE"], &topic)?;
         propose(&pods, 30..40)?;
         namespace.cluster().kafka_tool("kafka-acls", &[&["--remove"][..], &deny_create].concat(), None)?;
-        anyhow::ensure!(
-            restart_counts(namespace)? == initial_restarts,
-            "a pod was recreated, or a container restarted"
-        );
-        Ok(())
+        ensure_no_restart(namespace, &initial_restarts)
     })
 }
 

@@ -86,11 +86,7 @@ fn wrong_passwords_are_reported_and_rotation_needs_no_restart() -> Result<()> {
         namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
 
         ensure_recorded(namespace, &agents, 70, None)?;
-        ensure!(
-            restart_counts(namespace)? == initial_restarts,
-            "a pod was recreated, or a container restarted"
-        );
-        Ok(())
+        ensure_no_restart(namespace, &initial_restarts)
     })
 }
 
@@ -140,11 +136,7 @@ fn a_wrong_ca_is_reported_and_certificate_renewal_needs_no_restart() -> Result<(
         wait_reconnected(namespace, &agents, 2)?;
         propose(&agents, 40..50)?;
         ensure_recorded(namespace, &agents, 50, Some(token))?;
-        ensure!(
-            restart_counts(namespace)? == initial_restarts,
-            "a pod was recreated, or a container restarted"
-        );
-        Ok(())
+        ensure_no_restart(namespace, &initial_restarts)
     })
 }
 
@@ -320,4 +312,9 @@ fn ensure_recorded(
     let other = all.iter().find(|command| command["authorization"].as_str() != authorization);
     ensure!(other.is_none(), "not delivered with {authorization:?}: {other:?}");
     namespace.wait_equal_digests(agents, TIMEOUT).map(drop)
+}
+
+pub(crate) fn ensure_no_restart(namespace: &Namespace, before: &[Value]) -> Result<()> {
+    ensure!(restart_counts(namespace)? == before, "a pod was recreated, or a container restarted");
+    Ok(())
 }

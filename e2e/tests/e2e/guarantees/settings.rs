@@ -1,7 +1,6 @@
 //! Spec fields that affect replica behavior are stored in the log. A change appends a settings entry, so it
 //! takes effect at the same position on every replica.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -9,10 +8,10 @@ use decree_e2e::client::Request;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::position::EngineName;
-use decree_wire::settings::{Dedup, Settings};
+use decree_wire::settings::Settings;
 use serde_json::{Value, json};
 
-use super::credentials::restart_counts;
+use super::credentials::{ensure_no_restart, restart_counts};
 
 const ENGINE: &str = "ledger";
 const REBUILT: &str = "rebuilt";
@@ -66,11 +65,7 @@ fn an_in_doubt_command_is_redelivered_if_its_rule_is_idempotent() -> Result<()> 
             ensure!(tally["doubts"] == 1 && tally["redelivered"] == 1 && tally["rebuilds"] == 0, "{tally}");
         }
         namespace.wait_equal_digests(&agents, TIMEOUT)?;
-        ensure!(
-            restart_counts(namespace)? == initial_restarts,
-            "a pod was recreated, or a container restarted"
-        );
-        Ok(())
+        ensure_no_restart(namespace, &initial_restarts)
     })
 }
 
@@ -125,12 +120,7 @@ fn settings_of(namespace: &str, engine: &str, uid: &str) -> Result<String> {
     let settings = Settings {
         engine: EngineName { namespace: namespace.to_owned(), name: engine.to_owned() },
         cluster: uid.to_owned(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
-        classes: BTreeMap::new(),
+        ..Settings::default()
     };
     let settings = serde_json::to_string(&settings)?;
     Ok(format!("ce_specversion:1.0,ce_type:dev.decree.control.settings\t{settings}"))

@@ -408,11 +408,6 @@ fn group(spec: &LocalSpec, engine: &Engine, saved: &Saved, agents: &[Agent]) -> 
             update_settings: true,
             durability: Durability::Quorum,
         }),
-        genesis: None,
-        issuer: None,
-        authorities: None,
-        gone: Vec::new(),
-        ingest: None,
-        publish: None,
+        ..Group::default()
     }
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use decree_wire::attributes::header::NOT_DELIVERED;
 use decree_wire::attributes::header::is_reserved;
 use decree_wire::command::{Command, Request};
 use decree_wire::entry::Body;
@@ -25,27 +26,8 @@ use crate::util::{method, output};
 const MAX_LINE_BYTES: usize = 4 * record::MAX_VALUE;
 const MAX_WARNINGS: usize = 10;
 const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "cookie"];
-/// Headers that apply to one connection or delivery, or that a command has a field for.
-const DROPPED_HEADERS: [&str; 18] = [
-    "accept-encoding",
-    "ce-id",
-    "ce-source",
-    "connection",
-    "content-length",
-    "content-type",
-    "expect",
-    "http2-settings",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "traceparent",
-    "tracestate",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
+/// Headers that apply to one delivery, or that a command has a field for.
+const DROPPED_HEADERS: [&str; 5] = ["ce-id", "ce-source", "content-type", "traceparent", "tracestate"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
@@ -228,6 +210,7 @@ fn kept_headers(headers: &HeaderMap, purpose: Purpose) -> Vec<(String, Bytes)> {
     let connection = headers.get(CONNECTION).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_dropped = |name: &str| {
         DROPPED_HEADERS.contains(&name)
+            || NOT_DELIVERED.contains(&name)
             || connection.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(name))
             || is_reserved(name)
             || (purpose == Purpose::Log && CREDENTIAL_HEADERS.contains(&name))

@@ -25,7 +25,6 @@ pub(crate) const MESH: [&str; 2] = mesh::PROXIES;
 const OPENSHIFT_CONSTRAINTS: &str = "openshift.io/scc";
 
 /// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
-#[must_use]
 pub(crate) fn sidecar_index(pod: &Pod) -> usize {
     let init = pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
     init.iter().rposition(|container| MESH.contains(&container.name.as_str())).map_or(0, |mesh| mesh + 1)
@@ -33,7 +32,6 @@ pub(crate) fn sidecar_index(pod: &Pod) -> usize {
 
 /// Builds a native sidecar container. It meets the `restricted` Pod Security Standard, unless it shares a
 /// snapshot volume with an application that runs as root.
-#[must_use]
 pub fn container(injection: &Injection) -> Container {
     let mut mounts = volumes::of_sidecar(injection.member, injection.sidecar.volume.as_deref());
     mounts.extend(injection.snapshot_volume.as_ref().map(SnapshotVolume::mount));

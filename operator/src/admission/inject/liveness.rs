@@ -33,7 +33,6 @@ pub enum LivenessMode {
 
 impl LivenessMode {
     /// The kind of restart that clears the application's state.
-    #[must_use]
     pub fn restart(&self) -> Restart {
         match self {
             Self::Sidecar { .. } => Restart::Container,
@@ -43,7 +42,6 @@ impl LivenessMode {
 }
 
 /// Chooses how to probe `application`. `surviving` lists its writable volumes that survive a restart.
-#[must_use]
 pub(crate) fn liveness_mode(
     spec: &PodSpec,
     application: &Container,

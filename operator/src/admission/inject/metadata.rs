@@ -84,20 +84,17 @@ impl Status {
     }
 
     /// Serializes the annotation value.
-    #[must_use]
     pub fn text(&self) -> String {
         serde_json::to_string(self).expect("the injection status always serializes to JSON")
     }
 
     /// Parses the pod's annotation. Returns `None` if it is missing or invalid.
-    #[must_use]
     pub fn of(pod: &Pod) -> Option<Self> {
         serde_json::from_str(pod.annotations().get(labels::STATUS)?).ok()
     }
 }
 
 /// The labels to set.
-#[must_use]
 pub fn labels(pod: &Pod, injection: &Injection) -> BTreeMap<String, String> {
     let mut set = BTreeMap::new();
     if !pod.labels().contains_key(labels::CLASS) {
@@ -107,7 +104,6 @@ pub fn labels(pod: &Pod, injection: &Injection) -> BTreeMap<String, String> {
 }
 
 /// The annotations to set.
-#[must_use]
 pub fn annotations(pod: &Pod, injection: &Injection) -> BTreeMap<String, String> {
     let status = Status::new(injection).text();
     let present = pod.annotations();

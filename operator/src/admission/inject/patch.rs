@@ -22,7 +22,6 @@ use super::sidecar::USER;
 use super::{hook, metadata, ports, pre_stop, service_account, volumes};
 
 /// The patch that applies `injection` to `pod`.
-#[must_use]
 pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     let spec = pod.spec.as_ref();
     let mut edit = Edit::default();
@@ -132,7 +131,6 @@ pub(super) fn await_drain(pod: &Pod, injection: &Injection) -> Patch {
 
 /// The patch that updates an injected pod's status annotation and the sidecar's restart mode to match
 /// `status`.
-#[must_use]
 pub(crate) fn amend(pod: &Pod, status: &Status) -> Patch {
     let mut edit = Edit::default();
     edit.add(&["metadata", "annotations", labels::STATUS], status.text());

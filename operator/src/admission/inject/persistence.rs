@@ -28,7 +28,6 @@ enum VolumeLifetime {
 }
 
 /// Classifies the volumes that `application` can write to, except those in `scratch` and the injected ones.
-#[must_use]
 pub(crate) fn surviving_volumes(
     spec: &PodSpec,
     application: &Container,

@@ -45,7 +45,6 @@ pub struct Pinned {
 
 impl Pinned {
     /// The values that injection would now pin for a pod whose application runs in `container`.
-    #[must_use]
     pub fn new(agent: &Agent, container: &str, sidecar: &Sidecar) -> Self {
         let mut scratch = agent.app.scratch.clone();
         scratch.sort_unstable();
@@ -65,7 +64,6 @@ impl Pinned {
     }
 
     /// The spec field names whose values differ between `self` and `other`.
-    #[must_use]
     pub(crate) fn differing_fields(&self, other: &Self) -> Vec<&'static str> {
         let fields = [
             ("app.port", self.port != other.port),

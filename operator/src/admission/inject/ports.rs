@@ -17,7 +17,6 @@ pub fn redirected(application: &Container, port: i32) -> impl Iterator<Item = (u
 
 /// JSON paths, relative to the container, of probes and hooks that refer to a redirected port by name. Each
 /// must be rewritten to the port number.
-#[must_use]
 pub fn references(application: &Container, port: i32) -> Vec<Vec<&'static str>> {
     let mut collector = ReferenceCollector { application, port, paths: Vec::new() };
     let probes = [

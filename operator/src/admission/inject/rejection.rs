@@ -220,7 +220,6 @@ pub enum Refusal {
 
 impl Refusal {
     /// The reason code for metrics, logs and audit annotations.
-    #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::UnknownEngine { .. } => "UnknownEngine",

@@ -45,7 +45,6 @@ pub enum Skip {
 
 impl Skip {
     /// The label value for metrics and logs.
-    #[must_use]
     pub fn reason(self) -> &'static str {
         match self {
             Self::NotLabelled => "NotLabelled",

@@ -38,7 +38,6 @@ const MIB: u64 = 1 << 20;
 
 impl Sidecar {
     /// Settings for `image` with the default pull policy and resources.
-    #[must_use]
     pub fn new(image: impl Into<String>) -> Self {
         let pull_policy = "IfNotPresent".to_owned();
         let resources = default_resources();
@@ -110,13 +109,11 @@ pub(crate) fn reserve_disk(resources: &mut ResourceRequirements, state: u64) {
 }
 
 /// The bytes that the sidecar's ephemeral storage limit leaves for its state, or `None` if it has no limit.
-#[must_use]
 pub(crate) fn disk_for_state(resources: &ResourceRequirements) -> Option<u64> {
     bytes(resources.limits.as_ref()?.get(DISK)?).map(state_share)
 }
 
 /// Whether `container` has an ephemeral storage limit.
-#[must_use]
 pub(crate) fn limits_disk(container: &Container) -> bool {
     let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
     limits.is_some_and(|limits| limits.contains_key(DISK))

@@ -37,7 +37,6 @@ const RUN_LIMIT: &str = "4Mi";
 
 /// The bytes that the state volume may hold before the kubelet evicts the pod, or `None` if only the volume's
 /// capacity limits it. `user_volume` is the user's volume for the state, if any.
-#[must_use]
 pub fn state_limit(spec: &PodSpec, user_volume: Option<&str>) -> Option<u64> {
     let Some(user_volume) = user_volume else { return Some(STATE_LIMIT.1) };
     empty_dir(spec, user_volume)?;
@@ -56,7 +55,6 @@ fn empty_dir<'a>(spec: &'a PodSpec, name: &str) -> Option<&'a EmptyDirVolumeSour
 
 /// The volumes to add to the pod. `member` is whether it belongs to a group, and `user_volume` is the user's volume
 /// for the sidecar's state.
-#[must_use]
 pub fn of_pod(engine: &str, member: bool, user_volume: Option<&str>) -> Vec<Volume> {
     let secret = SecretVolumeSource {
         secret_name: Some(labels::config_secret(engine)),
@@ -88,7 +86,6 @@ fn token_location() -> (&'static str, &'static str) {
 
 /// The sidecar's mounts. The Secret is mounted as a directory, because `subPath` mounts never receive
 /// updates.
-#[must_use]
 pub fn of_sidecar(member: bool, user_volume: Option<&str>) -> Vec<VolumeMount> {
     let document = VolumeMount { read_only: Some(true), ..mount(CONFIG, path::DOCUMENT) };
     let state = mount(user_volume.unwrap_or(STATE), path::STATE);
@@ -101,7 +98,6 @@ pub fn of_sidecar(member: bool, user_volume: Option<&str>) -> Vec<VolumeMount> {
 }
 
 /// The name of the PersistentVolumeClaim behind `volume`, or `None` if it is not backed by one.
-#[must_use]
 pub fn claim(spec: &PodSpec, volume: &str) -> Option<String> {
     let volume = spec.volumes.iter().flatten().find(|known| known.name == volume)?;
     volume.persistent_volume_claim.as_ref().map(|claim| claim.claim_name.clone())
@@ -109,7 +105,6 @@ pub fn claim(spec: &PodSpec, volume: &str) -> Option<String> {
 
 /// The application's mount. It covers the directory, because the socket is recreated each time the sidecar
 /// starts.
-#[must_use]
 pub fn of_application() -> VolumeMount {
     mount(RUN, path::RUN)
 }

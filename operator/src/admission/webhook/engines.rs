@@ -1,6 +1,5 @@
 //! Looks up a namespace's engines for the webhook, from the operator's cache or the API server.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +34,7 @@ pub enum Error {
 
 /// A source of engines.
 #[async_trait]
-pub trait Engines: Send + Sync + fmt::Debug {
+pub trait Engines: Send + Sync {
     /// The engines in `namespace`. The result must include `wanted` if it exists, even if it was only just
     /// created. Other engines may be slightly stale. Must return within seconds.
     async fn of_namespace(&self, namespace: &str, wanted: &str) -> Result<Vec<Arc<DecisionEngine>>, Error>;
@@ -56,7 +55,6 @@ pub struct Cached {
 
 impl Cached {
     /// The caller keeps `store` up to date.
-    #[must_use]
     pub fn new(store: Store<DecisionEngine>, client: Client) -> Self {
         Self { store, client }
     }
@@ -106,12 +104,6 @@ impl Engines for Cached {
         });
         let name = Some(IntOrString::String(port::REPLICATE_NAME.into()));
         targets.map(|port| port.target_port).chain(allowed.map(|port| port.port)).any(|port| port == name)
-    }
-}
-
-impl fmt::Debug for Cached {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cached").field("engines", &self.store.len()).finish_non_exhaustive()
     }
 }
 

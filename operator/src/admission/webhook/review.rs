@@ -35,7 +35,7 @@ const MAX_BUFFERED_BYTES: usize = 48 << 20;
 const MAX_CONCURRENT: usize = 16;
 
 /// The state of the admission handler.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Reviewer {
     engines: Arc<dyn Engines>,
     sidecar: Arc<Sidecar>,
@@ -86,7 +86,6 @@ impl Error {
 
 impl Reviewer {
     /// Creates a handler. `sidecar` holds the installation's default sidecar settings.
-    #[must_use]
     pub fn new(engines: Arc<dyn Engines>, sidecar: Sidecar, metrics: Metrics) -> Self {
         let concurrency = Arc::new(Semaphore::new(MAX_CONCURRENT));
         let buffer_budget = Arc::new(Semaphore::new(MAX_BUFFERED_BYTES));

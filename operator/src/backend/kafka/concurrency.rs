@@ -102,7 +102,6 @@ impl Brokers {
     }
 
     /// The error from the last query, if the brokers were unreachable.
-    #[must_use]
     pub(crate) fn unreachable_error(&self) -> Option<topics::Error> {
         match &*self.reachability.lock() {
             Reachability::Unreachable(error) => Some(error.clone()),

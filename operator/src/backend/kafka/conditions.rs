@@ -6,7 +6,6 @@ use crate::model::conditions::{Alert, Problem, Resolution};
 impl Alert {
     /// The warning for a failed check of the agents' Kafka credentials. Returns `None` if the error is
     /// unrelated to them.
-    #[must_use]
     pub fn agents(error: &topics::Error) -> Option<Self> {
         let prefix = "Agents cannot connect to Kafka";
         let message = match error {
@@ -44,7 +43,6 @@ impl Alert {
 
 impl Problem {
     /// The problem for a failed Kafka request by the operator.
-    #[must_use]
     pub fn kafka(error: &topics::Error, servers: &[String]) -> Self {
         let message = match error {
             topics::Error::Unreachable(_) => {

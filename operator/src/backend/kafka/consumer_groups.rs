@@ -9,13 +9,11 @@ use decree_wire::position::EngineName;
 const MAX_GROUPS_PER_PASS: usize = 50;
 
 /// The name prefix of the consumer groups of an engine's agents.
-#[must_use]
 pub fn prefix(engine: &EngineName) -> String {
     labels::consumer_group(&engine.namespace, &engine.name, "")
 }
 
 /// The `groups` whose pod no longer exists. `pods` names all existing pods, including terminating ones.
-#[must_use]
 pub fn orphaned(engine: &EngineName, groups: &[String], pods: &BTreeSet<String>) -> Vec<String> {
     let prefix = prefix(engine);
     let gone = |group: &&String| group.strip_prefix(&prefix).is_some_and(|pod| !pods.contains(pod));

@@ -5,7 +5,6 @@ use crate::model::conditions::{Alert, Problem};
 use crate::model::spec::Kafka;
 
 /// Reports a problem if there are fewer brokers than the replication factor.
-#[must_use]
 pub(crate) fn insufficient_brokers(kafka: &Kafka, brokers: usize) -> Option<Problem> {
     let replication = usize::try_from(kafka.replication).unwrap_or(usize::MAX);
     (brokers < replication).then(|| {
@@ -20,7 +19,6 @@ pub(crate) fn insufficient_brokers(kafka: &Kafka, brokers: usize) -> Option<Prob
 }
 
 /// Warns if a topic's replication factor differs from the spec.
-#[must_use]
 pub fn drift(kafka: &Kafka, name: &str, topic: &Topic) -> Option<Alert> {
     (topic.replication != kafka.replication).then(|| Alert {
         reason: "ReplicationDrift",

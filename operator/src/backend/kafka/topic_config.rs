@@ -19,7 +19,6 @@ const DECISION_BYTES: usize = 1_114_112;
 const UNCOMPRESSED: (&str, &str) = ("compression.type", "uncompressed");
 
 /// The log topic. The brokers must never expire, lose or reorder its records.
-#[must_use]
 pub fn log(kafka: &Kafka) -> NewTopic {
     let mut config = entries([(IN_SYNC, in_sync(kafka.replication)), UNCOMPRESSED]);
     config.extend(kafka.max_record.map(|bytes| (MAX_RECORD.to_owned(), bytes.to_string())));
@@ -35,7 +34,6 @@ pub fn log(kafka: &Kafka) -> NewTopic {
 }
 
 /// The heartbeats topic. Retention is short, because old heartbeats are useless.
-#[must_use]
 pub fn heartbeats(kafka: &Kafka) -> NewTopic {
     let config =
         entries([("cleanup.policy", "delete"), ("retention.ms", HOUR), ("segment.ms", HOUR), UNCOMPRESSED]);
@@ -43,7 +41,6 @@ pub fn heartbeats(kafka: &Kafka) -> NewTopic {
 }
 
 /// The decisions topic: configured like the log, with space for each record's metadata.
-#[must_use]
 pub fn decisions(kafka: &Kafka) -> NewTopic {
     let NewTopic { replication, mut config } = log(kafka);
     config.insert(MAX_RECORD.to_owned(), DECISION_BYTES.max(kafka.max_record.unwrap_or(0)).to_string());
@@ -51,7 +48,6 @@ pub fn decisions(kafka: &Kafka) -> NewTopic {
 }
 
 /// The proposals topic at creation. The user may change its retention afterward.
-#[must_use]
 pub fn proposals(kafka: &Kafka) -> NewTopic {
     let NewTopic { replication, mut config } = enforced_proposals(kafka);
     config.extend(entries([("cleanup.policy", "delete"), ("retention.ms", WEEK)]));
@@ -60,7 +56,6 @@ pub fn proposals(kafka: &Kafka) -> NewTopic {
 
 /// The enforced settings of the proposals topic. An acknowledged proposal must survive until it is ingested,
 /// and must fit into a decision.
-#[must_use]
 pub(crate) fn enforced_proposals(kafka: &Kafka) -> NewTopic {
     let config = entries([
         (IN_SYNC, in_sync(kafka.replication)),
@@ -104,7 +99,6 @@ fn in_sync(replication: i32) -> &'static str {
 
 /// The settings of `topic` that must be corrected. The default `min.insync.replicas` follows the topic's
 /// actual replication factor, which may differ from the spec because the operator does not reassign replicas.
-#[must_use]
 pub(crate) fn config_drift(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<String, String> {
     let mut config = wanted.config.clone();
     if let Some(value) = config.get_mut(IN_SYNC)
@@ -143,13 +137,11 @@ const MANAGED_KEYS: [&str; 9] = [
 ];
 
 /// Whether the operator itself configures `key` on any topic.
-#[must_use]
 pub fn is_managed(key: &str) -> bool {
     MANAGED_KEYS.contains(&key)
 }
 
 /// The entries of `desired` that are missing or different in `existing`.
-#[must_use]
 pub fn drift(
     desired: &BTreeMap<String, String>,
     existing: &BTreeMap<String, String>,

@@ -105,19 +105,16 @@ pub enum Error {
 
 impl Error {
     /// Whether no response was received.
-    #[must_use]
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::NotSent { .. } | Self::NoAnswer { .. })
     }
 
     /// Whether the request was never sent and so had no effect.
-    #[must_use]
     pub(crate) fn is_unsent(&self) -> bool {
         matches!(self, Self::NotSent { .. })
     }
 
     /// Whether a retry may succeed.
-    #[must_use]
     pub(crate) fn retryable(&self) -> bool {
         match self {
             Self::NotSent { .. } | Self::NoAnswer { .. } => true,
@@ -148,7 +145,6 @@ struct PooledConnection {
 
 impl PeerClient {
     /// Creates a client that presents the operator's certificate from the peer CA.
-    #[must_use]
     pub fn new(authority: Authority) -> Self {
         Self(Arc::new(Inner { authority, pool: Mutex::default() }))
     }

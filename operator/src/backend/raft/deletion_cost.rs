@@ -13,7 +13,6 @@ const VOTER: &str = "100";
 const LEADER: &str = "101";
 
 /// The annotations to write, as pod name and value. A user-defined value is never overwritten.
-#[must_use]
 pub fn costs(view: &View<'_>, queried_pods: &[QueriedPod]) -> Vec<(String, &'static str)> {
     let voters = view.voters();
     let wanted =

@@ -25,7 +25,6 @@ impl DisruptionAllowance {
     ///
     /// `terminating` names the terminating pods. Their members are still listed, but only count if their disk
     /// outlives the pod.
-    #[must_use]
     pub fn of(group: Option<&ConsensusGroup>, kafka: bool, terminating: &BTreeSet<String>) -> Self {
         let Some(group) = group else { return allowance_for(1, 0, false) };
         let none = ConsensusGroupStatus::default();
@@ -53,7 +52,6 @@ fn allowance_for(voters: usize, members: usize, outlives: bool) -> DisruptionAll
 
 /// Warns that the budget blocks node drains permanently, because the workload wants only one or two pods. A
 /// group that is still growing blocks drains only briefly and gets no warning.
-#[must_use]
 pub(crate) fn drains_blocked(
     allowance: DisruptionAllowance,
     wanted: Option<i32>,

@@ -40,14 +40,12 @@ pub fn resolve(spec: &ConsensusGroupSpec, kafka: bool, pods: &[QueriedPod]) -> R
 }
 
 /// Whether entries are published exactly once, so that the log can be restored from the decisions topic.
-#[must_use]
 pub(crate) fn is_exactly_once(spec: &ConsensusGroupSpec, kafka: bool) -> bool {
     kafka && spec.publish.as_ref().is_none_or(|publish| publish.guarantee == Guarantee::ExactlyOnce)
 }
 
 /// Whether the log outlives the group's pods. It does if every member has a persistent volume, or if every
 /// acknowledged entry is published exactly once, which allows automatic recovery.
-#[must_use]
 pub(crate) fn log_outlives_pods(
     spec: &ConsensusGroupSpec,
     status: &ConsensusGroupStatus,
@@ -60,7 +58,6 @@ pub(crate) fn log_outlives_pods(
 }
 
 /// Warnings for spec settings that cannot take effect.
-#[must_use]
 pub fn alerts(spec: &ConsensusGroupSpec, kafka: bool, genesis: Option<&Genesis>) -> Vec<Alert> {
     let mut alerts = Vec::new();
     let to_wire = |wanted: Wanted| match wanted {

@@ -12,7 +12,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::backend::raft::name::GroupName;
 
 /// Everything that the planner knows about a group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The group's namespace and name, for the commands in condition messages.
     pub name: GroupName,
@@ -69,7 +69,6 @@ pub struct Facts {
 
 impl Facts {
     /// The last known members, or none if they belong to another epoch.
-    #[must_use]
     pub(crate) fn members_of(&self, genesis: &Genesis) -> &[RecordedMember] {
         let same_epoch =
             self.remembered_of.as_ref().is_none_or(|incarnation| *incarnation == genesis.incarnation);
@@ -83,7 +82,6 @@ impl Facts {
 
     /// The durability of the next epoch, which is normally inherited. The spec decides again if this epoch is
     /// known only from its topic and is not `Published`, because nothing else of it remains.
-    #[must_use]
     pub(crate) fn durability_after(&self, genesis: &Genesis) -> Durability {
         match genesis.durability {
             Durability::Quorum if genesis.first == MemberId::UNKNOWN => self.durability,
@@ -92,7 +90,6 @@ impl Facts {
     }
 
     /// The highest position known to have been assigned.
-    #[must_use]
     pub(crate) fn last_known_position(&self) -> Position {
         self.committed.max(self.heard).unwrap_or_default()
     }

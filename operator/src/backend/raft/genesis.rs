@@ -9,7 +9,6 @@ use decree_wire::position::{Incarnation, Position};
 use super::facts::Lost;
 
 /// The status form of a genesis that no member has been asked to start yet.
-#[must_use]
 pub(crate) fn to_status(genesis: &Genesis, lost: Option<Lost>) -> GenesisStatus {
     let Genesis { incarnation, base, first, durability, ancestors } = genesis;
     let parent = genesis.parent().map(|parent| &parent.incarnation.0);
@@ -80,7 +79,6 @@ fn position(number: i64) -> Result<Position, String> {
 }
 
 /// The positions lost with the previous epoch, as recorded in the status.
-#[must_use]
 pub fn lost(status: &GenesisStatus) -> Option<Lost> {
     let LostStatus { from, known, accepted_by: _ } = status.lost.as_ref()?;
     Some(Lost { from: position(*from).ok()?, known: position(*known).ok()? })

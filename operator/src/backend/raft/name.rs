@@ -7,7 +7,7 @@ use decree_wire::position::Incarnation;
 use kube::ResourceExt;
 
 /// A group's namespace and name.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GroupName {
     /// The namespace of the group and its engine.
     pub namespace: String,

@@ -35,7 +35,6 @@ use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 
 /// Plans the next step for a group.
-#[must_use]
 pub fn plan(facts: &Facts) -> Plan {
     let Some(genesis) = &facts.genesis else {
         return Plan { closed: gates::closed(facts, None, &[]), ..bootstrap::start_or_resume(facts) };

@@ -22,7 +22,6 @@ pub struct QueriedPod {
 
 impl QueriedPod {
     /// The sidecar's location, once the pod has an IP and a node.
-    #[must_use]
     pub fn place(&self) -> Option<Place> {
         let zone = self.pod.spec.as_ref().and_then(|spec| spec.node_name.clone())?;
         let Agent { pod, address, .. } = self.agent.clone()?;
@@ -31,7 +30,6 @@ impl QueriedPod {
 }
 
 /// How to reach a pod's sidecar, once the pod has an IP.
-#[must_use]
 pub fn agent(pod: &Pod, engine: &str) -> Option<Agent> {
     let ip = pod.status.as_ref()?.pod_ip.as_ref()?;
     let address = match ip.contains(':') {
@@ -48,7 +46,6 @@ pub fn agent(pod: &Pod, engine: &str) -> Option<Agent> {
 }
 
 /// Whether the sidecar has started at least once, so that its disk may hold data.
-#[must_use]
 pub fn has_started(pod: &Pod) -> bool {
     let containers = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());
     let sidecar = containers.unwrap_or_default().iter().find(|container| container.name == CONTAINER);

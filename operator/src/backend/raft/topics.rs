@@ -10,7 +10,6 @@ use decree_wire::position::EngineName;
 ///
 /// `decided` is the durability in the genesis, once there is one. A `Published` group always publishes,
 /// regardless of its current spec.
-#[must_use]
 pub fn decisions(
     engine: &EngineName,
     spec: &ConsensusGroupSpec,

@@ -10,7 +10,6 @@ const MAX_SILENCE_MS: u64 = 2000;
 
 /// The most up-to-date other voter that the leader has heard from recently. Returns `None` if `member` is not
 /// the leader or no voter qualifies.
-#[must_use]
 pub(crate) fn transfer_target(member: &Member) -> Option<MemberId> {
     let membership = member.membership.as_ref()?;
     let progress = member.leads.as_ref()?;

@@ -34,7 +34,6 @@ pub enum Health {
 
 impl Facts {
     /// The health of a member that the group last recorded in `pod`.
-    #[must_use]
     pub fn health(&self, id: MemberId, pod: &str) -> Health {
         let is_member = |pod: &&Pod| pod.answer.as_ref().is_some_and(|response| response.id == id);
         if let Some(pod) = self.pods.iter().find(is_member) {
@@ -70,7 +69,6 @@ impl Facts {
 
     /// Whether a member whose pod is gone or terminating will return with its disk, and so keeps its vote.
     /// This also holds if the workload is scaled to zero, since no members continue without it.
-    #[must_use]
     pub(crate) fn will_return(&self, id: MemberId, pod: &str) -> bool {
         let claim_exists = |claim: &String| self.claims.contains(claim);
         let member = self.remembered.iter().find(|member| member.id == id);
@@ -102,7 +100,6 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// The view of the epoch with this genesis, or `None` if it has no confirmed leader.
-    #[must_use]
     pub fn of(facts: &'a Facts, genesis: &'a Genesis) -> Option<Self> {
         let leaders = facts.responses(genesis).filter(|(_, response)| response.role == Role::Leader);
         // A partitioned member may still believe that it is the leader of an earlier term.
@@ -124,26 +121,22 @@ impl<'a> View<'a> {
     }
 
     /// The voters. In a joint configuration, this is the new set.
-    #[must_use]
     pub fn voters(&self) -> BTreeSet<MemberId> {
         self.membership.voters.last().into_iter().flatten().copied().collect()
     }
 
     /// A member's health.
-    #[must_use]
     pub fn health(&self, id: MemberId) -> Health {
         self.health.get(&id).copied().unwrap_or(Health::Lost)
     }
 
     /// Whether the leader has heard from the member recently.
-    #[must_use]
     pub fn is_reachable(&self, id: MemberId) -> bool {
         let seen = || self.progress.others.get(&id).and_then(|other| other.seen_ms);
         id == self.leader.id || within(seen(), self.facts.election_timeout * SILENT_AFTER_TIMEOUTS)
     }
 
     /// Whether the member has nearly all committed entries.
-    #[must_use]
     pub(crate) fn is_caught_up(&self, id: MemberId) -> bool {
         let committed = self.leader.committed.unwrap_or(0);
         let matched = || self.progress.others.get(&id).and_then(|other| other.matched);
@@ -151,27 +144,23 @@ impl<'a> View<'a> {
     }
 
     /// The highest index known to be replicated on the member.
-    #[must_use]
     pub fn matched(&self, id: MemberId) -> Option<u64> {
         if id == self.leader.id { self.leader.last } else { self.progress.others.get(&id)?.matched }
     }
 
     /// Milliseconds since the leader last heard from the member.
-    #[must_use]
     pub(crate) fn seen_ms(&self, id: MemberId) -> Option<u64> {
         if id == self.leader.id { Some(0) } else { self.progress.others.get(&id)?.seen_ms }
     }
 
     /// Whether the member can be promoted now: it is not terminating, responds to the operator and the
     /// leader, and has caught up.
-    #[must_use]
     pub(crate) fn is_promotable(&self, id: MemberId) -> bool {
         self.health(id) == Health::Well && self.is_reachable(id) && self.is_caught_up(id)
     }
 
     /// Whether a voter contributes to the quorum: it is not terminating, responds to the leader and has
     /// caught up. It need not respond to the operator, since it may just be busy.
-    #[must_use]
     pub(crate) fn counts_toward_quorum(&self, id: MemberId) -> bool {
         let is_staying = matches!(self.health(id), Health::Well | Health::Silent);
         is_staying && self.is_reachable(id) && self.is_caught_up(id)
@@ -179,7 +168,6 @@ impl<'a> View<'a> {
 
     /// Whether the voters can change to `after` without interrupting ordering. A quorum of the old set must
     /// be reachable, and a quorum of the new set must be reachable and caught up.
-    #[must_use]
     pub(crate) fn can_change_to(&self, after: &BTreeSet<MemberId>) -> bool {
         // A released voter still looks reachable for a while after it exits.
         let is_staying = |id: MemberId| {
@@ -193,7 +181,6 @@ impl<'a> View<'a> {
     }
 
     /// The member's location in the membership.
-    #[must_use]
     pub fn place(&self, id: MemberId) -> Option<&'a Place> {
         self.membership.members.get(&id)
     }
@@ -213,7 +200,6 @@ fn voters_needing_demotion(facts: &Facts, membership: &Membership) -> BTreeSet<M
 }
 
 /// The size of a majority.
-#[must_use]
 pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }

@@ -74,7 +74,6 @@ struct CheckState {
 
 impl AclChecker {
     /// Returns the checker and the receiver to pass to [`AclChecker::run`].
-    #[must_use]
     pub fn new() -> (Self, mpsc::Receiver<QueuedCheck>) {
         let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
         (Self { engines: Arc::default(), queue }, receiver)
@@ -106,7 +105,6 @@ impl AclChecker {
     }
 
     /// The error from the engine's latest check, if it failed.
-    #[must_use]
     pub(crate) fn last_error(&self, name: &EngineName) -> Option<topics::Error> {
         self.engines.lock().get(name)?.result.clone().err()
     }
@@ -199,7 +197,6 @@ fn fingerprint(check: &AclCheck) -> u64 {
 }
 
 /// Whether any agent is not live or reports a persistent problem.
-#[must_use]
 pub(crate) fn has_unhealthy_agents(view: &View) -> bool {
     view.agents.values().any(|agent| agent.liveness != Liveness::Live || !agent.lasting.is_empty())
 }

@@ -124,7 +124,6 @@ pub(crate) struct CreateRequest {
 
 impl CreateRequest {
     /// A request to these brokers by an engine whose status records `recorded`.
-    #[must_use]
     pub(crate) fn new(connection: &Connection, recorded: Option<&TopicStatus>) -> Self {
         let servers = connection.bootstrap_servers.clone();
         Self { servers, recorded_id: recorded.map(|topic| topic.id.clone()) }

@@ -81,7 +81,6 @@ impl SidecarConfigCache {
 
 /// Whether any pod may be about to mount the Secret, meaning that it is neither ready nor terminating nor
 /// finished. That covers starting pods, and pods that remount their volumes after a node reboot.
-#[must_use]
 pub fn is_needed(pods: &[Arc<Pod>]) -> bool {
     pods.iter().any(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod) && !pods::is_ready(pod))
 }

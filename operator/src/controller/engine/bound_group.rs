@@ -41,7 +41,6 @@ pub struct GroupView {
 
 impl GroupView {
     /// Renders the group section of the sidecar configuration.
-    #[must_use]
     pub fn document(&self, name: &str) -> Group {
         let empty = ConsensusGroupSpec::default();
         let spec = self.object.as_ref().map_or(&empty, |object| &object.spec);
@@ -106,7 +105,6 @@ pub(crate) async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Err
 }
 
 /// Converts a member's scan response to the type that all backends share.
-#[must_use]
 pub(crate) fn scan(scanned: Scanned) -> Scan {
     match scanned {
         Scanned::Settings { position, settings } => Scan::Settings { position: position.0, settings },

@@ -27,7 +27,6 @@ use crate::remediation::detector::suspect::{AgentView, View};
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Events for conditions that became true, for a new state of the subscriptions and for newly skipped commands.
-#[must_use]
 pub fn changes(
     object: &DecisionEngine,
     previous: Option<&DecisionEngineStatus>,
@@ -61,7 +60,6 @@ pub fn changes(
 }
 
 /// Events for the actions that the operator took, or that the brokers do not support.
-#[must_use]
 pub(crate) fn action_events(
     object: &DecisionEngine,
     actions: Vec<(&'static str, String)>,
@@ -73,7 +71,6 @@ pub(crate) fn action_events(
 /// Warning Events for unhealthy pods, from the agent's heartbeat or, without one, from the pod itself.
 ///
 /// The advice in them is not specific to a backend.
-#[must_use]
 pub fn pods(pods: &[Arc<Pod>], view: &View) -> Vec<PendingEvent> {
     pod_warnings(None, pods, view)
 }

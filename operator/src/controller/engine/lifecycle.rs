@@ -63,13 +63,11 @@ pub enum Step {
 }
 
 /// Whether the engine has the pause annotation.
-#[must_use]
 pub fn is_paused(object: &DecisionEngine) -> bool {
     object.annotations().get(labels::PAUSED).is_some_and(|value| value == "true")
 }
 
 /// Chooses the finalizer step from the deletion policy and the engine's state.
-#[must_use]
 pub fn step(object: &DecisionEngine) -> Step {
     let has_finalizer = object.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER);
     let kafka = object.spec.kafka.as_ref();

@@ -29,7 +29,6 @@ impl GroupTopics {
 }
 
 /// The topics that the engine's group needs.
-#[must_use]
 pub fn wanted(engine: &EngineName, group: &GroupView) -> GroupTopics {
     let EngineName { namespace, name } = engine;
     let Some(object) = &group.object else { return GroupTopics::default() };

@@ -33,7 +33,6 @@ use crate::model::validate::{enrichment_warnings, own_call_warnings, schedule_wa
 use crate::remediation::detector::heartbeats::HeartbeatSettings;
 
 /// Plans one round for an engine whose workloads are unknown.
-#[must_use]
 pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let rollouts = rollout::plan(engine, fetched, &Workloads::default());
     plan_with_rollouts(engine, fetched, &rollouts)

@@ -68,7 +68,6 @@ pub struct StatusInputs<'a> {
 }
 
 /// Builds the engine's status.
-#[must_use]
 pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
     let reported = agents::agents(inputs.pods, inputs.view, inputs.poisoned, inputs.order == "kafka");
     let empty = DecisionEngineStatus::default();
@@ -151,13 +150,11 @@ fn separator(message: &str) -> &'static str {
 }
 
 /// Whether the status has `Ready=True`.
-#[must_use]
 pub fn is_ready(status: &DecisionEngineStatus) -> bool {
     is_true(&status.conditions, READY)
 }
 
 /// Whether the engine was ready and idle, and the new status removes condition types without adding any.
-#[must_use]
 pub(crate) fn only_drops_conditions(previous: &DecisionEngineStatus, status: &DecisionEngineStatus) -> bool {
     let has = |status: &DecisionEngineStatus, type_: &str| status.conditions.iter().any(|c| c.type_ == type_);
     is_ready(previous)

@@ -12,7 +12,6 @@ use crate::remediation::detector::suspect::{Liveness, View};
 use crate::remediation::{mirror_stalls, volumes};
 
 /// Returns the current warnings. `existing` holds the current conditions.
-#[must_use]
 pub(crate) fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
     let mut alerts = [volumes::volume_warnings(view), mirror_stalls::stalled(view)].concat();
     let has_no_heartbeats = view.agents.values().all(|agent| agent.heartbeat.is_none());

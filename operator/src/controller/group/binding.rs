@@ -7,7 +7,6 @@ use decree_crds::group::status::EngineStatus;
 use kube::ResourceExt;
 
 /// The name of the group that an engine references.
-#[must_use]
 pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
     engine.spec.consensus_group.as_ref().map(|group| group.name.as_str())
 }
@@ -20,7 +19,6 @@ pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
 ///
 /// A log belongs to one engine permanently. If that engine is briefly absent, its pods keep running, and
 /// another engine's pods must not replace them.
-#[must_use]
 pub(crate) fn select_engine(
     bound: Option<&EngineStatus>,
     started: bool,

@@ -9,7 +9,6 @@ use crate::controller::events::EventType::{Normal, Warning};
 use crate::kubernetes::events::PendingEvent;
 
 /// Events for conditions that became true and for the loss of quorum.
-#[must_use]
 pub fn changes(
     group: &ConsensusGroup,
     previous: &ConsensusGroupStatus,
@@ -38,7 +37,6 @@ pub fn changes(
 }
 
 /// Events for completed actions.
-#[must_use]
 pub(crate) fn action_events(group: &ConsensusGroup, actions: &[(&'static str, String)]) -> Vec<PendingEvent> {
     actions.iter().map(|(reason, message)| Normal.about(group, reason, message)).collect()
 }

@@ -11,7 +11,6 @@ use crate::kubernetes::pods;
 
 /// Maps existing pods and missing member pods to their StatefulSet, or to `None` for a running pod without
 /// one. Terminating pods of other controllers are omitted, because their replacements' names are unknown.
-#[must_use]
 pub(crate) fn stateful_sets<'a>(
     pods: &[&Pod],
     members: impl Iterator<Item = &'a str>,
@@ -28,7 +27,6 @@ pub(crate) fn stateful_sets<'a>(
 }
 
 /// The pods in `owners` that should exist. A StatefulSet that is not in `sets` has been deleted.
-#[must_use]
 pub fn wanted(
     owners: &BTreeMap<String, Option<String>>,
     sets: &BTreeMap<String, StatefulSet>,

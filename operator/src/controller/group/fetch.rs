@@ -74,13 +74,11 @@ pub struct Fetched {
 
 impl Fetched {
     /// How to reach the sidecar of the named pod.
-    #[must_use]
     pub fn agent(&self, pod: &str) -> Option<&Agent> {
         self.pod(pod)?.agent.as_ref()
     }
 
     /// Looks up a pod by name.
-    #[must_use]
     pub fn pod(&self, pod: &str) -> Option<&QueriedPod> {
         self.pods.iter().find(|queried| queried.pod.name_any() == pod)
     }

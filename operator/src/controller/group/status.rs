@@ -45,7 +45,6 @@ pub struct Facts<'a> {
 }
 
 /// Builds the desired status. `genesis` and `engine` are carried over unchanged.
-#[must_use]
 pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
     let previous = facts.previous;
     let mut status = ConsensusGroupStatus {
@@ -155,7 +154,6 @@ fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
 }
 
 /// Returns `previous` with one condition added or replaced.
-#[must_use]
 pub(crate) fn with_condition(
     previous: &ConsensusGroupStatus,
     type_: &str,

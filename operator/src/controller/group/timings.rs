@@ -9,7 +9,6 @@ use crate::model::conditions::Alert;
 use crate::resources;
 
 /// Returns a warning that names the pods to restart.
-#[must_use]
 pub fn outdated(spec: &ConsensusGroupSpec, all: &[QueriedPod]) -> Option<Alert> {
     let wanted = resources::group::timings(spec);
     let differs = |queried: &&QueriedPod| {

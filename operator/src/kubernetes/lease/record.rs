@@ -19,7 +19,6 @@ pub struct Observed {
 
 impl Observed {
     /// Records an observation. The timestamp is kept if the Lease is unchanged.
-    #[must_use]
     pub fn next(previous: Option<Self>, spec: LeaseSpec, now: Instant) -> Self {
         match previous {
             Some(previous) if previous.spec == spec => previous,

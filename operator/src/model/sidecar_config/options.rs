@@ -94,7 +94,6 @@ pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
 }
 
 /// The class's name and its entry in [`Document::state_sharing`].
-#[must_use]
 pub fn state_sharing(agent: &Agent, resync: Option<Resync>) -> (String, StateSharing) {
     let mut sharing = StateSharing::default();
     let timeout = agent.rollout.as_ref().and_then(|rollout| rollout.timeout);

@@ -10,7 +10,6 @@ use crate::model::conditions::ValidationErrors;
 use crate::model::spec::Class;
 
 /// Whether a class has a hook, and names no generator that is too old for `matchUrl`.
-#[must_use]
 pub fn may_route(class: &Agent) -> bool {
     let can_route = |generator: i32| Capability::Routes.is_in(generator.unsigned_abs());
     class.app.deterministic.as_ref().is_some_and(|hook| hook.generator.is_none_or(can_route))

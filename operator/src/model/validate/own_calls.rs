@@ -9,7 +9,6 @@ use decree_wire::pattern::{literal_head, may_match};
 use http::Uri;
 
 /// Whether `url` names the `service` of a class in `namespace`.
-#[must_use]
 pub fn leads_to(url: &Uri, service: &Service, namespace: Option<&str>) -> bool {
     let host = url.host().unwrap_or_default().to_ascii_lowercase();
     let labels: Vec<_> = host.trim_end_matches('.').split('.').collect();
@@ -25,7 +24,6 @@ pub fn leads_to(url: &Uri, service: &Service, namespace: Option<&str>) -> bool {
 
 /// A warning for each class without `receive` that can call another class through a recorded upstream. Commands call
 /// no other kind of upstream.
-#[must_use]
 pub fn own_call_warnings(engine: &DecisionEngine) -> Vec<String> {
     let spec = &engine.spec;
     let namespace = engine.metadata.namespace.as_deref();

@@ -29,7 +29,6 @@ pub(super) fn schedules(
 }
 
 /// Describes each valid cron expression that may not mean what its author intended.
-#[must_use]
 pub fn schedule_warnings(spec: &DecisionEngineSpec) -> Vec<String> {
     let warnings = spec.schedules.iter().flat_map(|spec| {
         let warnings = Timetable::new(&spec.cron, spec.time_zone.as_deref()).warnings();

@@ -100,7 +100,6 @@ fn reference_errors(spec: &DecisionEngineSpec, subscription: &Subscription) -> V
 }
 
 /// Names the subscriptions that form a cycle without any filter, if there are some.
-#[must_use]
 pub fn subscription_warning(spec: &DecisionEngineSpec) -> Option<String> {
     let is_unfiltered = |Source { methods, path_prefix, statuses, types, .. }: &Source| {
         methods.is_empty() && path_prefix.is_none() && statuses.is_empty() && types.is_empty()
@@ -128,7 +127,6 @@ pub fn subscription_warning(spec: &DecisionEngineSpec) -> Option<String> {
 /// Warns of each subscription whose events arrive where a client's request would be enriched.
 ///
 /// An event is never enriched, so the application would take the sender's value for the enriched one.
-#[must_use]
 pub fn enrichment_warnings(spec: &DecisionEngineSpec) -> Vec<String> {
     let warning = |Subscription { name, to, .. }: &Subscription| {
         let class = to.class.as_ref()?;

@@ -33,7 +33,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 pub type Authority = watch::Receiver<Option<Arc<Material>>>;
 
 /// Maintains the peer CA and publishes each new version.
-#[derive(Debug)]
 pub(crate) struct PeerCaManager {
     store: CaStore,
     current: watch::Sender<Option<Arc<Material>>>,

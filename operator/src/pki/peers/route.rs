@@ -35,7 +35,7 @@ const MAX_TOKEN: usize = 8 << 10;
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state of the certificate endpoint.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Issuer {
     reviewer: Arc<dyn TokenReviewer>,
     authority: Authority,
@@ -102,7 +102,6 @@ impl Error {
 
 impl Issuer {
     /// Creates an issuer that authenticates pods with `reviewer` and signs with the current CA.
-    #[must_use]
     pub fn new(reviewer: Arc<dyn TokenReviewer>, authority: Authority, metrics: Metrics) -> Self {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
         let read_permits = semaphore(MAX_CONCURRENT_READS);
@@ -179,7 +178,6 @@ mod tests {
     use crate::pki::profile::Profile;
 
     /// A fake that accepts one token and treats another as belonging to a terminating pod.
-    #[derive(Debug)]
     struct FakeReviewer;
 
     #[async_trait]

@@ -1,6 +1,5 @@
 //! Resolves a service account token to an agent's identity, using a TokenReview and the agent's Pod.
 
-use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -54,7 +53,6 @@ pub enum Refusal {
 
 impl Refusal {
     /// The metric label value.
-    #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unauthenticated(_) => "Unauthenticated",
@@ -70,7 +68,7 @@ impl Refusal {
 
 /// Resolves a token to an agent's identity.
 #[async_trait]
-pub trait TokenReviewer: Send + Sync + fmt::Debug {
+pub trait TokenReviewer: Send + Sync {
     /// Returns the agent that `token` is bound to. Its pod must currently exist and not be terminating.
     ///
     /// Implementations must not cache results, and must return within seconds.
@@ -83,15 +81,8 @@ pub(crate) struct ApiTokenReviewer {
     uid: OnceCell<String>,
 }
 
-impl fmt::Debug for ApiTokenReviewer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ApiTokenReviewer").field("uid", &self.uid).finish_non_exhaustive()
-    }
-}
-
 impl ApiTokenReviewer {
     /// Creates a reviewer that uses `client`.
-    #[must_use]
     pub(crate) fn new(client: Client) -> Self {
         Self { client, uid: OnceCell::new() }
     }

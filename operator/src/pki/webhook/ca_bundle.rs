@@ -26,7 +26,6 @@ pub async fn ensure(
 }
 
 /// Whether the `caBundle` of every webhook in `configuration` contains `authority`.
-#[must_use]
 pub(crate) fn trusts(configuration: &MutatingWebhookConfiguration, authority: &str) -> bool {
     let webhooks = configuration.webhooks.as_deref().unwrap_or_default();
     webhooks.iter().all(|webhook| {

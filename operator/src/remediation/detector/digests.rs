@@ -59,7 +59,6 @@ impl History {
     }
 
     /// Whether a different digest is recorded for the same incarnation and position.
-    #[must_use]
     pub fn contradicts(&self, incarnation: Option<&Incarnation>, digest: &Digest) -> bool {
         let other = |known: &Digest| known.position == digest.position && known.hash != digest.hash;
         self.incarnation.as_ref() == incarnation && self.digests.iter().any(other)
@@ -127,7 +126,6 @@ pub enum Difference {
 impl Agreement {
     /// Whether `self` takes precedence over `other`: `Diverged` over `Equal`, and `Equal` over `Unknown`. Of two
     /// divergences, the one wins that says what differs, then the earlier one, then the one that covers more pods.
-    #[must_use]
     pub(crate) fn takes_precedence_over(&self, other: &Self) -> bool {
         let weight = |agreement: &Self| match agreement {
             Self::Unknown => (0, Reverse(Position(0)), 0),
@@ -173,7 +171,6 @@ fn votes<'a>(agents: &[(&'a str, &'a History)]) -> Votes<'a> {
 }
 
 /// Compares the digests and state hashes of the agents of one class.
-#[must_use]
 pub fn compare<'a>(agents: impl IntoIterator<Item = (&'a str, &'a History)>) -> Agreement {
     let votes = votes(&Vec::from_iter(agents));
     let differs = votes.iter().find(|(_, groups)| groups.len() > 1);

@@ -101,7 +101,6 @@ impl Engine {
 
 impl Heartbeats {
     /// Also returns a receiver that yields an engine's name whenever its [`Summary`] changes.
-    #[must_use]
     pub fn new() -> (Self, mpsc::Receiver<EngineName>) {
         let (changed, receiver) = mpsc::channel(1024);
         (Self { engines: Arc::default(), changed }, receiver)
@@ -142,7 +141,6 @@ impl Heartbeats {
 
     /// Returns the engine's current view and marks it as reported. The view is empty for an unmonitored
     /// engine.
-    #[must_use]
     pub fn view(&self, name: &EngineName, now: Instant) -> View {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return View::default() };
@@ -152,13 +150,11 @@ impl Heartbeats {
     }
 
     /// Like [`Self::view`], but does not mark the view as reported.
-    #[must_use]
     pub fn peek(&self, name: &EngineName, now: Instant) -> View {
         self.engines.lock().get(name).map(|engine| engine.detector.view(now)).unwrap_or_default()
     }
 
     /// The reason the engine's heartbeats cannot be read, if one is known.
-    #[must_use]
     pub(crate) fn read_error(&self, name: &EngineName, now: Instant) -> Option<String> {
         let engines = self.engines.lock();
         let (since, message) = engines.get(name)?.read_error.as_ref()?;

@@ -29,7 +29,7 @@ pub struct ExpectedPod {
 }
 
 /// Tracks the heartbeats of one engine's agents.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Detector {
     timeout: Duration,
     /// The lag above which agents are watched for a sustained lag, if they are.
@@ -86,7 +86,6 @@ pub struct AgentView {
 
 impl AgentView {
     /// `Some` if the agent is halted, with the trouble that halted it if it reported one.
-    #[must_use]
     pub fn halted(&self) -> Option<Option<&Trouble>> {
         let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.state == State::Halted)?;
         Some(heartbeat.troubles.iter().find(|trouble| trouble.reason != reason::PROCESSOR))
@@ -198,17 +197,8 @@ fn activation(heartbeat: &Heartbeat) -> Option<u32> {
 
 impl Detector {
     /// Creates a detector with no agents.
-    #[must_use]
     pub(crate) fn new(interval: Duration, misses: u32) -> Self {
-        let mut new = Self {
-            timeout: Duration::ZERO,
-            max_lag: None,
-            receiving_since: None,
-            last_any: None,
-            agents: BTreeMap::new(),
-            diverged: BTreeMap::new(),
-            departed: None,
-        };
+        let mut new = Self::default();
         new.configure(interval, misses);
         new
     }
@@ -242,7 +232,6 @@ impl Detector {
     }
 
     /// Whether any agent's sidecar is running.
-    #[must_use]
     pub(crate) fn expects_any(&self) -> bool {
         self.agents.values().any(|agent| agent.running_since.is_some())
     }
@@ -349,7 +338,6 @@ impl Detector {
     }
 
     /// The state of all agents at `now`.
-    #[must_use]
     pub(crate) fn view(&self, now: Instant) -> View {
         let is_recent = |since: Instant| now.saturating_duration_since(since) <= self.timeout;
         let receiving_since = if self.last_any.is_some_and(is_recent) { self.receiving_since } else { None };
@@ -470,7 +458,6 @@ impl View {
     }
 
     /// The part of the view whose changes trigger an immediate status update.
-    #[must_use]
     pub fn summary(&self) -> Summary {
         let lagging = self.lagging.keys().cloned().collect();
         let agreement = self.agreement.clone();
@@ -518,36 +505,14 @@ impl View {
 #[cfg(test)]
 pub(crate) fn example(uid: &str) -> Heartbeat {
     Heartbeat {
-        isolated: false,
-        snapshot: None,
-        snapshotting: false,
-        delivery_ms: None,
-        refused: None,
-        comparison: Default::default(),
-        skip: Default::default(),
-        rollout: None,
-        subscriptions: vec![],
         level: decree_wire::PROTOCOL_LEVEL,
         pod: format!("pod-{uid}"),
         uid: uid.into(),
         class: "opa".into(),
-        sequence: 0,
-        incarnation: None,
-        position: None,
-        head: None,
-        lag: None,
-        lag_ms: None,
-        digest: None,
         version: 1,
         state: State::Running,
         ready: true,
-        troubles: vec![],
-        calls_for: None,
-        in_doubt: None,
-        poisoned: None,
-        withheld: None,
-        rebuild: None,
-        build: String::new(),
+        ..Heartbeat::default()
     }
 }
 

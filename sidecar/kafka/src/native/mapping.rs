@@ -54,7 +54,6 @@ impl MappedFile {
     }
 
     /// Where the bytes are.
-    #[must_use]
     pub fn mapping(&self) -> &Arc<Mapping> {
         &self.mapping
     }

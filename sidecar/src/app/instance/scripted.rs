@@ -12,7 +12,6 @@ pub struct ScriptedDetector(Mutex<Option<InstanceId>>);
 
 impl ScriptedDetector {
     /// An application whose listening socket has this inode.
-    #[must_use]
     pub fn new(inode: u32) -> Self {
         Self(Mutex::new(Some(instance_id(inode))))
     }

@@ -15,7 +15,6 @@ pub struct KernelDetector {
 
 impl KernelDetector {
     /// Watches the application's port. Create it early, before the application has had time to start.
-    #[must_use]
     pub fn new(port: u16) -> Self {
         let detector = Self { port, boot: OnceLock::new(), at_startup: None };
         Self {

@@ -44,7 +44,6 @@ pub enum Observation {
 
 impl Observation {
     /// Converts the result of [`InstanceDetector::current`](super::InstanceDetector::current), logging any error.
-    #[must_use]
     pub(crate) fn from_result(current: Result<Option<InstanceId>, Error>) -> Self {
         match current {
             Ok(Some(instance)) => Self::Life(instance),
@@ -73,7 +72,6 @@ pub enum Verdict {
 }
 
 /// Compares an observation with the journal.
-#[must_use]
 pub fn verdict(recorded: &RecordedState, observation: &Observation) -> Verdict {
     if recorded.haunted {
         let rebooted = "the machine rebooted, and data that the application wrote earlier may remain";
@@ -144,7 +142,6 @@ pub enum Recovery {
 }
 
 /// Chooses the action for `verdict`. `restart` says what must be restarted to reset the application's state.
-#[must_use]
 pub(crate) fn plan_recovery(verdict: Verdict, restart: Restart) -> Recovery {
     match (verdict, restart) {
         (Verdict::Known, _) => Recovery::GoOn,

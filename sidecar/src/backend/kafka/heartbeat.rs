@@ -21,7 +21,6 @@ pub(crate) struct TopicPublisher {
 
 impl TopicPublisher {
     /// Creates a publisher for the topic `name` that shares `producer` with proposals.
-    #[must_use]
     pub(crate) fn new(producer: Producer, name: String, blocked: BlockedOperations) -> Self {
         Self { producer, name, blocked, isolated: false }
     }

@@ -16,7 +16,6 @@ pub(crate) struct HeartbeatPublisher {
 
 impl HeartbeatPublisher {
     /// Creates a publisher without connecting.
-    #[must_use]
     pub(crate) fn new(connection: Connection, topic: String, blocked: BlockedOperations) -> Self {
         Self { producer: Producer::new(connection, topic), blocked }
     }

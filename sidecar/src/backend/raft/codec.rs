@@ -80,7 +80,6 @@ impl BorrowedRecord<'_> {
 pub struct Error(String);
 
 /// Encodes a record.
-#[must_use]
 pub fn encode_record(record: &Record) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + size(record));
     out.put_u8(RECORD);
@@ -118,7 +117,6 @@ pub(super) fn encode_command(command: &Command) -> Result<Bytes, String> {
 }
 
 /// Encodes a record ingested from the proposals topic.
-#[must_use]
 pub fn encode_ingested(origin: &Ingested, record: &Record) -> Bytes {
     let Ingested { number, topic, offset } = origin;
     let mut out = BytesMut::with_capacity(21 + topic.len() + size(record));
@@ -131,7 +129,6 @@ pub fn encode_ingested(origin: &Ingested, record: &Record) -> Bytes {
 }
 
 /// Encodes a marker that all entries before this Raft index are on the decisions topic.
-#[must_use]
 pub fn encode_published(index: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(9);
     out.put_u8(PUBLISHED);
@@ -153,7 +150,6 @@ pub(crate) fn is_record(bytes: &Bytes) -> bool {
 }
 
 /// Returns a record's XXH3 checksum, used to recognize it later.
-#[must_use]
 pub fn checksum(record: &Record) -> u64 {
     let mut out = BytesMut::with_capacity(size(record));
     put_record(&mut out, record);

@@ -80,7 +80,6 @@ impl Leadership {
     }
 
     /// Whether this member still considers itself the leader of this term.
-    #[must_use]
     pub fn is_current(&self) -> bool {
         self.node.leader() == Leader::Me && self.node.metrics().current_term == self.term
     }
@@ -102,45 +101,38 @@ impl Leadership {
     }
 
     /// Returns the ingest and publish progress recorded by the applied entries.
-    #[must_use]
     pub fn topics(&self) -> TopicProgress {
         self.node.store.topics()
     }
 
     /// Whether the group uses `Published` durability, where entries become visible only once published.
-    #[must_use]
     pub(crate) fn requires_publishing(&self) -> bool {
         self.node.is_published()
     }
 
     /// Returns the shared ingest and publish status.
-    #[must_use]
     pub(crate) fn mirror_status(&self) -> &MirrorStatus {
         &self.node.mirrored
     }
 
     /// Returns the group's incarnation.
-    #[must_use]
     pub fn incarnation(&self) -> &Incarnation {
         &self.node.genesis.incarnation
     }
 
     /// Returns the lowest position that this incarnation can assign.
-    #[must_use]
     pub fn base(&self) -> Position {
         self.node.genesis.base
     }
 
     /// Returns the Raft index of the first entry after `position`, which may belong to an earlier
     /// incarnation.
-    #[must_use]
     pub(crate) fn index_after(&self, position: Position) -> u64 {
         let index = self.node.index(position);
         if self.node.position(index) <= position { index + 1 } else { index }
     }
 
     /// Watches the index below which all entries are committed.
-    #[must_use]
     pub fn committed(&self) -> watch::Receiver<u64> {
         self.node.store.committed()
     }

@@ -54,7 +54,6 @@ struct Inner {
 
 impl LocalMember {
     /// Creates the local member for a pod.
-    #[must_use]
     pub fn new(pod: String, disk: Disk) -> Self {
         Self(Arc::new(Inner {
             pod,
@@ -72,25 +71,21 @@ impl LocalMember {
     }
 
     /// Returns the member ID.
-    #[must_use]
     pub fn id(&self) -> MemberId {
         MemberId(self.0.disk.id())
     }
 
     /// Returns the pod name.
-    #[must_use]
     pub fn pod(&self) -> &str {
         &self.0.pod
     }
 
     /// Returns the member's data directory.
-    #[must_use]
     pub fn disk(&self) -> &Disk {
         &self.0.disk
     }
 
     /// Returns the genesis of the group that the member is assigned to, if any.
-    #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.0.disk.genesis()
     }
@@ -107,7 +102,6 @@ impl LocalMember {
     }
 
     /// Watches whether the member is assigned to a group.
-    #[must_use]
     pub fn assigned(&self) -> watch::Receiver<bool> {
         self.0.assigned.subscribe()
     }
@@ -119,7 +113,6 @@ impl LocalMember {
     }
 
     /// Returns the log, if it is open.
-    #[must_use]
     pub fn log(&self) -> Option<&RaftLog> {
         self.0.log.get()
     }
@@ -158,7 +151,6 @@ impl LocalMember {
     }
 
     /// Returns the state of the operator's requests to restore from the decisions topic.
-    #[must_use]
     pub(crate) fn restore_requests(&self) -> &RestoreRequests {
         &self.0.restore_requests
     }
@@ -179,7 +171,6 @@ impl LocalMember {
     }
 
     /// Whether this member is a voter that the operator must replace before it terminates.
-    #[must_use]
     pub(crate) fn needs_replacement(&self) -> bool {
         let is_managed = self.genesis().is_some_and(|genesis| genesis.to_wire().is_some());
         let may_exit = self.0.disk.freeze_state().is_frozen() || self.is_released();
@@ -193,7 +184,6 @@ impl LocalMember {
     }
 
     /// Whether [`Self::release`] was called.
-    #[must_use]
     pub fn is_released(&self) -> bool {
         self.0.released.is_cancelled()
     }
@@ -232,7 +222,6 @@ impl LocalMember {
     }
 
     /// Returns what the member is waiting for, if anything.
-    #[must_use]
     pub(crate) fn wait_reason(&self) -> Option<Trouble> {
         self.0.wait_reason.lock().clone()
     }

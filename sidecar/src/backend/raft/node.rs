@@ -60,25 +60,21 @@ pub enum Leader {
 
 impl RaftNode {
     /// Returns the member ID.
-    #[must_use]
     pub fn id(&self) -> MemberId {
         self.store.id()
     }
 
     /// Whether the group uses `Published` durability, where entries become visible only once published.
-    #[must_use]
     pub fn is_published(&self) -> bool {
         self.genesis.durability == Durability::Published
     }
 
     /// Returns a copy of openraft's current metrics.
-    #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
     }
 
     /// Returns the current leader.
-    #[must_use]
     pub fn leader(&self) -> Leader {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -133,13 +129,11 @@ impl RaftNode {
     }
 
     /// Converts a Raft index to a position.
-    #[must_use]
     pub fn position(&self, index: u64) -> Position {
         self.genesis.position(index)
     }
 
     /// Converts a position to a Raft index. A position that was never assigned maps to the next entry.
-    #[must_use]
     pub fn index(&self, position: Position) -> u64 {
         self.genesis.index(position)
     }

@@ -128,12 +128,6 @@ struct ReadOnlyReader {
     exhausted: Arc<Notify>,
 }
 
-impl fmt::Debug for ReadOnlyReader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReadOnlyReader").field("next", &self.next).finish_non_exhaustive()
-    }
-}
-
 impl ReadOnlyReader {
     async fn batch(&mut self) -> Result<Batch, Error> {
         let mut entries = Vec::new();

@@ -35,7 +35,6 @@ const PEEK_BYTES: usize = 4 << 10;
 const MAX_WAIT: Duration = Duration::from_hours(24);
 
 /// A [`Reader`] over the local member's log.
-#[derive(Debug)]
 pub(crate) struct GroupReader {
     node: Arc<RaftNode>,
     head: read_index::Handle,
@@ -47,7 +46,6 @@ pub(crate) struct GroupReader {
 
 impl GroupReader {
     /// Creates a reader that starts at Raft index `next`.
-    #[must_use]
     pub(crate) fn new(node: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
         let readable = node.store.readable();
         Self { node, head, readable, next, timer: None }

@@ -45,7 +45,6 @@ pub struct Sequencer {
 
 impl Sequencer {
     /// Creates the sequencer.
-    #[must_use]
     pub fn new(node: Arc<RaftNode>) -> Self {
         Self { node, newest: Mutex::new(0), clock: GroupClock::default() }
     }

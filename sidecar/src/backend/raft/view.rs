@@ -57,7 +57,6 @@ pub struct MemberProgress {
 }
 
 /// Builds the local member's view of the group.
-#[must_use]
 pub fn view(node: &RaftNode) -> View {
     let metrics = node.metrics();
     let membership = &metrics.membership_config;

@@ -17,7 +17,6 @@ impl Packaging {
     pub const GZIP: Self = Self { name: "a file compressed with gzip", unpack: "gzip -dc" };
 
     /// The format of the file that begins with `head`.
-    #[must_use]
     pub fn detect(head: &[u8]) -> Option<Self> {
         let (name, unpack) = match head {
             [0x1f, 0x8b, ..] => return Some(Self::GZIP),

@@ -66,7 +66,6 @@ impl fmt::Display for StateChange {
 
 impl ClassRevisions {
     /// The crossing at [`Self::crossed_handover`].
-    #[must_use]
     pub fn last_crossing(&self) -> Option<Crossing> {
         let position = self.crossed_handover?;
         let change = self.crossed.last().map_or(StateChange::Handover, |last| last.change);

@@ -109,7 +109,6 @@ impl Summary {
     }
 
     /// The generator that an importing engine's `class` has at the export's end. An only class may have another name.
-    #[must_use]
     pub fn generator(&self, class: &str) -> Option<u32> {
         let name = if let [only] = self.classes.as_slice() { only.as_str() } else { class };
         self.generators.get(name).copied()

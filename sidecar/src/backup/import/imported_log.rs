@@ -1,6 +1,5 @@
 //! The log of an engine that started from an export: the imported entries, then its own without the export's frames.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +96,6 @@ impl Log for ImportedLog {
 }
 
 /// Reads the engine's own entries. The export's frames appear as gaps.
-#[derive(Debug)]
 struct OwnReader(Box<dyn Reader>);
 
 #[async_trait]
@@ -139,12 +137,6 @@ struct ImportedReader {
     end: Position,
     frames: FrameRuns,
     stage: Stage,
-}
-
-impl fmt::Debug for ImportedReader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ImportedReader").field("first", &self.first).finish_non_exhaustive()
-    }
 }
 
 #[async_trait]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::{EngineName, Position};
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use decree_wire::settings::{ClassSettings, Settings};
 use futures::{StreamExt, stream};
 use tokio::time::timeout;
 
@@ -35,12 +35,9 @@ fn settings_at(level: u32, classes: &str) -> NewEntry {
     NewEntry::Control(Control::Settings(Settings {
         engine: engine(),
         cluster: "c".into(),
-        version: None,
         level: Some(level),
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
         classes: classes.chars().map(|name| (name.into(), ClassSettings::default())).collect(),
+        ..Settings::default()
     }))
 }
 

@@ -35,7 +35,6 @@ pub struct AgentDirs {
 
 impl AgentDirs {
     /// Names the directories that the sidecar had as `--document` and `--state`.
-    #[must_use]
     pub fn new(config: PathBuf, state: PathBuf) -> Self {
         Self { config, state }
     }

@@ -56,7 +56,7 @@ pub(crate) struct PeerCheck {
 }
 
 /// What a rebuild, a resync or a reset of the digests discards.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Instance {
     timeline: Timeline,
     peers: Peers,
@@ -89,25 +89,6 @@ struct PeerVote {
 }
 
 impl Instance {
-    fn new() -> Self {
-        Self {
-            timeline: Timeline::default(),
-            peers: Peers::new(None),
-            witnesses: Witnesses::default(),
-            standing: Standing::Sound,
-            schema: 0,
-            state_votes: BTreeMap::new(),
-            resumed_digest: None,
-            resumed_at: None,
-            dispute: None,
-            disputed_since: None,
-            must_ask: false,
-            must_reply: false,
-            backoff: None,
-            had_support: false,
-        }
-    }
-
     fn compare(&mut self, agent: &str, position: Position, cast: &PeerVote) {
         let vote = &cast.vote;
         let Some(digest) = vote.digest_prefix() else { return };
@@ -274,7 +255,7 @@ impl PeerCheck {
             history,
             store,
             findings,
-            instance: Instance::new(),
+            instance: Instance::default(),
             counts_replayed_votes: false,
         }
     }
@@ -389,7 +370,7 @@ impl PeerCheck {
 
     /// The journal has already deleted the dispute.
     fn start_over(&mut self) {
-        self.instance = Instance::new();
+        self.instance = Instance::default();
         *self.history.comparison.lock() = None;
         self.publish(None);
     }

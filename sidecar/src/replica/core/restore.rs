@@ -170,14 +170,11 @@ mod tests {
         );
         let stored = StoredCommand {
             position,
-            log_time: 0,
             identity: Identity { source: "s".into(), id: "i".into() },
             succeeded: Some(true),
-            stream_stop: None,
-            aborted_status: None,
-            calls: Default::default(),
             response: fingerprint.map(|fingerprint| original_response(fingerprint, &command, then)),
             command,
+            ..StoredCommand::default()
         };
         let mut check = CommandCheck::default();
         check.add(&stored, now, &again);

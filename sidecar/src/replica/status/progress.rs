@@ -113,7 +113,6 @@ impl Progress {
     }
 
     /// Whether the replica has processed everything up to the reported end of the log.
-    #[must_use]
     pub fn caught_up(&self) -> bool {
         self.end.is_some_and(|end| self.next >= end)
     }
@@ -123,7 +122,6 @@ impl Progress {
     /// Idle agents are compared at their current position, and busy ones at the last multiple of 256. Every
     /// second heartbeat prefers the latter, because agents under steady load rarely idle at the same
     /// position.
-    #[must_use]
     pub(crate) fn reported_digest(&self, sequence: u64) -> Option<&Digest> {
         let here = if self.caught_up() { self.digest.as_ref() } else { None };
         let compared = self.compared.as_ref();

@@ -97,7 +97,9 @@ pub(super) async fn open(
     // Keep serving after `stop`. Peers and in-flight proposals need this member until it has been replaced.
     let stopped = CancellationToken::new();
     let serving = server::serve(listener, routes, identities, refusals, stopped.clone());
-    let renewing = Certificates::new(agent.clone(), locations, identity).run(stopped.clone());
+    let renewing =
+        Certificates::new(agent.clone(), locations.token.clone(), locations.identity.clone(), identity)
+            .run(stopped.clone());
     let restore_agent = agent.clone();
     let restore_member = member.clone();
     let restoring: BoxFuture<'static, ()> =

@@ -91,7 +91,6 @@ impl Source {
 }
 
 /// The 408 problem for a client that sends its body too slowly.
-#[must_use]
 pub(crate) fn body_timeout() -> Problem {
     Problem::new(
         StatusCode::REQUEST_TIMEOUT,

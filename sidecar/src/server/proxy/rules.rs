@@ -27,7 +27,6 @@ pub(super) fn matches_as_form(rules: &[Rule], method: &Method, uri: &Uri, header
 }
 
 /// Whether a rule matches the request's path, and its method or an override in its query or headers.
-#[must_use]
 pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     let mut methods: Vec<_> = query_values(uri, METHOD_PARAMETER).collect();
     if method == Method::HEAD {

@@ -23,7 +23,6 @@ pub(crate) struct TimedApp {
 
 impl TimedApp {
     /// Wraps `app`.
-    #[must_use]
     pub(crate) fn new(app: Arc<dyn App>, metrics: Metrics) -> Self {
         Self { app, metrics, speed: Speed::default(), held: Mutex::default() }
     }

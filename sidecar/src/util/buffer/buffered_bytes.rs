@@ -31,7 +31,6 @@ impl BufferedBytes {
     }
 
     /// The same bytes, without a copy. They still count toward their pool.
-    #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }

@@ -160,10 +160,7 @@ impl Pod {
     }
 
     pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        process::kill(&mut self.child);
     }
 
     /// Sends SIGTERM and asserts a clean exit in which every task stopped by itself. Requires

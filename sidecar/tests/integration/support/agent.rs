@@ -178,11 +178,7 @@ impl World {
             Some(_) => Arc::new(Batching { app, batches: self.batches.clone() }),
             None => app,
         };
-        let (replica, handle) =
-            Replica::open(config, Arc::new(self.log.clone()), app, detector, Wiring::default()).unwrap();
-        let stop = CancellationToken::new();
-        let task = tokio::spawn(replica.run(stop.clone()));
-        Agent { handle, stop, task }
+        Agent::start(config, Arc::new(self.log.clone()), app, detector)
     }
 }
 
@@ -195,6 +191,18 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
+    pub(crate) fn start(
+        config: Config,
+        log: Arc<dyn Log>,
+        app: Arc<dyn App>,
+        detector: Arc<dyn InstanceDetector>,
+    ) -> Self {
+        let (replica, handle) = Replica::open(config, log, app, detector, Wiring::default()).unwrap();
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(replica.run(stop.clone()));
+        Self { handle, stop, task }
+    }
+
     pub(crate) async fn until(&self, condition: impl Fn(&Progress) -> bool) -> Progress {
         let mut progress = self.handle.progress();
         let result = tokio::time::timeout(LIMIT, progress.wait_for(|p| condition(p))).await;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
-use decree_wire::document::{Class, Document, Mode};
+use decree_wire::document::{Document, Mode};
 use decree_wire::group::Durability;
 use decree_wire::identity::Peer;
 use decree_wire::member::{Scan, Scanned, path};
@@ -19,7 +19,7 @@ use super::client::{TestResponse, request};
 use super::operator::Operator;
 use super::ports::free_port;
 use super::process;
-use super::settings::log_settings;
+use super::settings::{class, log_settings};
 use crate::wait::{until, until_some};
 
 /// The members of one group and their CA.
@@ -332,10 +332,7 @@ impl Member {
     }
 
     pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        process::kill(&mut self.child);
     }
 
     /// Sends SIGTERM without waiting for the process to exit.
@@ -496,7 +493,6 @@ fn document(port: u16) -> Document {
         kafka: None,
         group: Some(Group {
             name: "policy".into(),
-            genesis: None,
             election_timeout_ms: 1000,
             heartbeat_interval_ms: 100,
             identity: Some(IdentityFiles {
@@ -504,24 +500,9 @@ fn document(port: u16) -> Document {
                 certificate: "own.crt".into(),
                 key: "own.key".into(),
             }),
-            issuer: None,
-            authorities: None,
-            gone: Vec::new(),
-            ingest: None,
-            publish: None,
-            fixed: None,
+            ..Group::default()
         }),
-        classes: vec![Class {
-            name: "a".into(),
-            port,
-            health_path: None,
-            overdue_after_ms: 30_000,
-            mode: Mode::Apply { path: "/".into() },
-            deliver_headers: None,
-            batch: None,
-            state_check: None,
-            proxy: Default::default(),
-        }],
+        classes: vec![class(Mode::Apply { path: "/".into() }, port)],
         heartbeat_ms: 500,
         ..Document::default()
     }

@@ -48,10 +48,7 @@ impl Redis {
     }
 
     pub(crate) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        super::process::kill(&mut self.child);
     }
 
     /// Runs `redis-cli` and returns its output.

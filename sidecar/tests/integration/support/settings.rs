@@ -4,7 +4,7 @@
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::{Class, Document, Kafka, Mode};
 use decree_wire::position::EngineName;
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use decree_wire::settings::{ClassSettings, Settings};
 
 pub(crate) const CLUSTER: &str = "c";
 
@@ -24,12 +24,9 @@ pub(crate) fn log_settings() -> Settings {
     Settings {
         engine: engine(),
         cluster: CLUSTER.into(),
-        version: None,
         level: Some(PROTOCOL_LEVEL),
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
         classes: [("a".to_owned(), class_settings())].into(),
+        ..Settings::default()
     }
 }
 
@@ -40,14 +37,13 @@ pub(crate) fn kafka(brokers: &str, topic: &str, topic_id: &str) -> Kafka {
         topic: topic.into(),
         topic_id: Some(topic_id.into()),
         heartbeats: format!("{topic}.heartbeats"),
-        tls: None,
-        sasl: None,
+        ..Kafka::default()
     }
 }
 
-/// A sidecar configuration for class `a`, whose application listens on `port`.
-pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
-    let class = Class {
+/// The class `a`, whose application listens on `port`.
+pub(crate) fn class(mode: Mode, port: u16) -> Class {
+    Class {
         name: "a".into(),
         port,
         health_path: None,
@@ -57,7 +53,11 @@ pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
         batch: None,
         state_check: None,
         proxy: Default::default(),
-    };
+    }
+}
+
+/// A sidecar configuration for that class.
+pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
     Document {
         level: PROTOCOL_LEVEL,
         engine: engine(),
@@ -65,7 +65,7 @@ pub(crate) fn document(kafka: Kafka, mode: Mode, port: u16) -> Document {
         group: None,
         pulsar: None,
         kafka: Some(kafka),
-        classes: vec![class],
+        classes: vec![class(mode, port)],
         heartbeat_ms: 1000,
         ..Document::default()
     }

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 
 use decree_kafka::Right;
 use decree_wire::position::EngineName;
-use decree_wire::settings::{Dedup, Settings};
+use decree_wire::settings::Settings;
 
 use super::{Error, NewTopic, Scan, TRIM_UNSUPPORTED, Topic, Topics};
 
 /// The topics that [`all`] creates. They must not exist beforehand.
-#[must_use]
 pub fn names(prefix: &str) -> [String; 2] {
     ["config", "settings"].map(|name| format!("{prefix}-{name}"))
 }
@@ -130,11 +129,6 @@ fn settings(name: &str) -> Settings {
     Settings {
         engine: EngineName { namespace: "suite".into(), name: name.into() },
         cluster: "cluster".into(),
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
-        classes: BTreeMap::new(),
+        ..Settings::default()
     }
 }

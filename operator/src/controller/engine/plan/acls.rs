@@ -8,7 +8,6 @@ use crate::controller::engine::observed::Fetched;
 use crate::model::spec::{Backend, Engine};
 
 /// The ACL check to run with the agents' credentials, or `None` if there is nothing to check yet.
-#[must_use]
 pub(crate) fn acl_check(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> Option<AclCheck> {
     let connection = fetched.credentials.agents.clone()?;
     let Some(Ok(topics)) = &fetched.topics else { return None };

@@ -26,7 +26,6 @@ pub enum Verdict {
 }
 
 /// Classifies the named group.
-#[must_use]
 pub(crate) fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) -> Verdict {
     let Some(object) = &view.object else {
         return Verdict::Refused(Problem::transient(

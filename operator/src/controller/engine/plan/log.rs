@@ -81,7 +81,6 @@ pub(crate) struct TopicSpec<'a> {
 }
 
 /// Classifies the topic by its ID or, if the status records none, by its contents.
-#[must_use]
 pub(crate) fn classify(
     engine: &EngineName,
     kafka: &Kafka,

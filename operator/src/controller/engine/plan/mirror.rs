@@ -40,7 +40,6 @@ pub struct Steps {
 }
 
 /// Plans the changes to a group's topics.
-#[must_use]
 pub fn steps(kafka: &Kafka, group_topics: &GroupTopics, fetched: &Fetched) -> Steps {
     let mut steps = Steps::default();
     if group_topics.names().next().is_none() {
@@ -128,7 +127,6 @@ impl Steps {
 
 /// The ingest and publish sections of the sidecar configuration. They name only topics that exist, and keep
 /// their previous values while Kafka's state is unknown.
-#[must_use]
 pub(crate) fn sidecar_topics(
     group_topics: &GroupTopics,
     fetched: &Fetched,

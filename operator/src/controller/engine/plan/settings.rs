@@ -168,7 +168,6 @@ fn is_read_only(
 ///
 /// If an operator appended an entry and exited before writing the status, the scan finds that entry, so it is
 /// not appended twice.
-#[must_use]
 pub fn step(
     wanted: &Settings,
     first: (u64, &Settings),

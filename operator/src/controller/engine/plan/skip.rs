@@ -75,13 +75,11 @@ pub(crate) fn refusal_status(fetched: &Fetched, alerts: &[Alert]) -> Option<Refu
 }
 
 /// The skipped commands, in the form that the status records.
-#[must_use]
 pub(crate) fn skipped_status(skips: &Skips) -> Vec<PlaceStatus> {
     skips.skipped.iter().map(status).collect()
 }
 
 /// Converts a log position to its status form.
-#[must_use]
 pub fn status(Place { log, position }: &Place) -> PlaceStatus {
     PlaceStatus { log: log.0.clone(), position: i64::try_from(position.0).unwrap_or(i64::MAX) }
 }
@@ -95,7 +93,6 @@ fn place(PlaceStatus { log, position }: &PlaceStatus) -> Place {
 /// its existing entries count, because an earlier engine's agents may have applied them.
 ///
 /// A class that passes commands without receiving them counts only as far as every other class has got.
-#[must_use]
 pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     let before = fetched.object.status.as_ref().and_then(|status| status.passed.as_ref()).map(place);
     let before = before.filter(|before| log.has_epoch(&before.log)).map(|before| before.position);
@@ -132,7 +129,6 @@ fn relies_on_history(spec: &DecisionEngineSpec, class: &str) -> bool {
 }
 
 /// Whether the command that this agent is in doubt about has been skipped.
-#[must_use]
 pub(crate) fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
     let heartbeat = fetched.view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
     let in_doubt = heartbeat.and_then(|heartbeat| heartbeat.incarnation.as_ref().zip(heartbeat.in_doubt));
@@ -147,7 +143,6 @@ pub(crate) fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
 
 /// Computes the next skip state from `stored`, the state in the current sidecar configuration. `log` is `None`
 /// while the log's identity is unknown.
-#[must_use]
 pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<'_>>) -> SkipPlan {
     let mut skips = stored.clone();
     merge_from_status(&mut skips, fetched);

@@ -15,7 +15,6 @@ const MIN_VERSION: u32 = 1;
 
 /// The highest version known to be in the log. The scan is consulted too, because a recreated engine has lost
 /// its status.
-#[must_use]
 pub fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsScan>) -> Option<u32> {
     let recorded = recorded.and_then(|settings| u32::try_from(settings.version?).ok());
     let scan = scan.and_then(|scan| scan.last.as_ref()?.1.version);
@@ -28,7 +27,6 @@ pub fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsScan>) -> 
 /// A new log has no version, because it has no agents yet. Entries before the first version barrier may be of
 /// any version. The version never decreases. It increases once every class can run without the agents that do
 /// not support it, because those stop at the barrier.
-#[must_use]
 pub fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (Option<u32>, Option<Alert>) {
     let minimum = engine.version.unwrap_or(MIN_VERSION);
     if let Some(known) = known.filter(|known| *known >= minimum) {

@@ -93,7 +93,6 @@ impl Log for FallbackLog {
     }
 }
 
-#[derive(Debug)]
 struct FallbackReader {
     log: FallbackLog,
     reader: Box<dyn Reader>,

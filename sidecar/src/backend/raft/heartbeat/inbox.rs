@@ -42,7 +42,6 @@ impl HeartbeatStore {
     }
 
     /// Returns all stored heartbeats with their ages.
-    #[must_use]
     pub fn all(&self) -> Vec<ReceivedHeartbeat> {
         let heartbeats = self.0.lock();
         let with_age = |(heartbeat, at): &(Heartbeat, Instant)| ReceivedHeartbeat {

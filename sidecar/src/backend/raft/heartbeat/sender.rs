@@ -38,7 +38,6 @@ pub(crate) struct LeaderPublisher<L> {
 
 impl<L: LeaderLookup> LeaderPublisher<L> {
     /// `heartbeats` is the local heartbeat store, used while this agent is the leader.
-    #[must_use]
     pub(crate) fn new(lookup: L, peers: PeerClient, heartbeats: HeartbeatStore) -> Self {
         Self { lookup, peers, heartbeats }
     }

@@ -14,25 +14,7 @@ use crate::backend::raft::{Settings, types};
 
 /// The status of a member with an empty disk.
 pub(crate) fn blank(id: types::MemberId, pod: String) -> Member {
-    Member {
-        level: PROTOCOL_LEVEL,
-        id: MemberId(id),
-        pod,
-        genesis: None,
-        role: Role::Outside,
-        term: 0,
-        leader: None,
-        last: None,
-        last_term: None,
-        held: false,
-        restores: None,
-        let_go: false,
-        timings: None,
-        places: BTreeMap::new(),
-        committed: None,
-        membership: None,
-        leads: None,
-    }
+    Member { level: PROTOCOL_LEVEL, id: MemberId(id), pod, ..Member::default() }
 }
 
 /// Returns the local member's current status.

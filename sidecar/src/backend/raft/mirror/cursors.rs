@@ -90,13 +90,11 @@ impl TopicProgress {
     }
 
     /// Returns the next offset for a topic ID, or `None` if nothing was ingested from that topic.
-    #[must_use]
     pub fn next(&self, topic: &str) -> Option<u64> {
         self.cursor(topic).map(|next| next.offset)
     }
 
     /// Returns the [checksum](crate::backend::raft::codec::checksum) of the last record ingested from a topic ID, if known.
-    #[must_use]
     pub fn last(&self, topic: &str) -> Option<u64> {
         self.cursor(topic)?.sum
     }
@@ -106,7 +104,6 @@ impl TopicProgress {
     }
 
     /// Whether the applied entry at `index` is a proposal that was dropped.
-    #[must_use]
     pub fn is_dropped(&self, index: u64) -> bool {
         self.dropped.contains(&index)
     }

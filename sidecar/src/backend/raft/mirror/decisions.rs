@@ -21,7 +21,7 @@ pub trait Decisions: Send + Sync + fmt::Debug {
 /// A writer that has taken over the topic. After an error it must be discarded, and the outcome of the failed
 /// write is unknown.
 #[async_trait]
-pub trait Writer: Send + fmt::Debug {
+pub trait Writer: Send {
     /// Returns the highest position that was on the topic at takeover, or `None` if it had no entries.
     fn last(&self) -> Option<Position>;
 

@@ -38,7 +38,6 @@ impl MemoryProposalSource {
     }
 
     /// Returns the number of records.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.0.borrow().len() as u64
     }
@@ -90,7 +89,6 @@ struct TopicData {
 
 impl MemoryDecisions {
     /// Creates a topic on which one in `every` writes fails. Every second failed write still takes effect.
-    #[must_use]
     pub fn flaky(every: u64) -> Self {
         Self(Arc::new(Mutex::new(TopicData { fail_every: Some(every), ..TopicData::default() })))
     }
@@ -101,7 +99,6 @@ impl MemoryDecisions {
     }
 
     /// Returns all published entries.
-    #[must_use]
     pub fn entries(&self) -> Vec<CommittedEntry> {
         self.0.lock().entries.clone()
     }

@@ -22,7 +22,7 @@ pub trait ProposalSource: Send + Sync + fmt::Debug {
 
 /// Reads a proposals topic in order.
 #[async_trait]
-pub trait ProposalReader: Send + fmt::Debug {
+pub trait ProposalReader: Send {
     /// Returns the next proposals, or none if nothing arrives within `wait`.
     ///
     /// MUST return every committed record exactly once and in order, and no others. Records deleted before

@@ -21,7 +21,6 @@ pub struct State {
 
 impl MirrorStatus {
     /// Returns the current status.
-    #[must_use]
     pub fn get(&self) -> State {
         self.0.lock().clone()
     }

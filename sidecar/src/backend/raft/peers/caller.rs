@@ -23,7 +23,6 @@ pub enum Caller {
 
 impl Caller {
     /// The calling agent, or `None` for the operator.
-    #[must_use]
     pub fn peer(&self) -> Option<&Peer> {
         match self {
             Self::Peer(peer) => Some(peer),

@@ -50,13 +50,11 @@ pub enum Error {
 
 impl CachedCertificate {
     /// Records a certificate that was issued at `now` and is due for renewal after `renew_after`.
-    #[must_use]
     pub fn new(material: Material, renew_after: Duration, now: SystemTime) -> Self {
         Self { material, issued_at: seconds(now), renew_after_seconds: renew_after.as_secs() }
     }
 
     /// Time until renewal. Never exceeds the original interval, even if the clock was set back.
-    #[must_use]
     pub fn due(&self, now: SystemTime) -> Duration {
         let elapsed = seconds(now).saturating_sub(self.issued_at);
         Duration::from_secs(self.renew_after_seconds.saturating_sub(elapsed)).min(RENEWAL_BOUNDS.1)

@@ -46,7 +46,6 @@ struct Inner {
 
 impl PeerClient {
     /// Creates a client that always uses this agent's latest identity.
-    #[must_use]
     pub fn new(identities: Identities, refusals: Refusals) -> Self {
         Self(Arc::new(Inner { identities, refusals, links: Mutex::default() }))
     }

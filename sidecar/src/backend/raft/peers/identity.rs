@@ -112,7 +112,6 @@ impl Identity {
     }
 
     /// The subject of this agent's certificate.
-    #[must_use]
     pub fn subject(&self) -> &Peer {
         &self.subject
     }

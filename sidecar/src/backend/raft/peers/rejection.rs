@@ -50,7 +50,6 @@ pub enum Reason {
 
 impl Reason {
     /// The metric label value.
-    #[must_use]
     pub fn label(self) -> &'static str {
         match self {
             Self::Handshake => "handshake",

@@ -31,7 +31,6 @@ impl Freeze {
     }
 
     /// Whether the member is frozen.
-    #[must_use]
     pub(crate) fn is_frozen(&self) -> bool {
         self.0.frozen.load(Ordering::SeqCst)
     }

@@ -22,14 +22,12 @@ pub(crate) struct IsolationTimer {
 
 impl IsolationTimer {
     /// Starts the timer.
-    #[must_use]
     pub(crate) fn new(election_timeout: Duration) -> Self {
         Self { since: Instant::now(), limit: MIN_WAIT.max(election_timeout * ELECTIONS) }
     }
 
     /// Whether the member is isolated: its stored configuration includes it, the timer has expired, and no
     /// leader has sent it a commit index yet. Once a leader has, this stays `false`.
-    #[must_use]
     pub(crate) fn is_isolated(&self, node: &RaftNode) -> bool {
         let saw_leader = node.raft.data_metrics().borrow_watched().cluster_committed.is_some();
         let belongs = || node.metrics().membership_config.get_node(&node.id()).is_some();

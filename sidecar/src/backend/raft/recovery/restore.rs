@@ -90,7 +90,6 @@ impl RestoreRequests {
     }
 
     /// Returns the incarnation that is being restored, if any.
-    #[must_use]
     pub(crate) fn restoring(&self) -> Option<Incarnation> {
         match &*self.pending.borrow() {
             Some(RestoreRequest::Restore(genesis, _)) => Some(genesis.incarnation.clone()),
@@ -99,7 +98,6 @@ impl RestoreRequests {
     }
 
     /// Watches the pending request, for the task that carries it out.
-    #[must_use]
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<RestoreRequest>> {
         self.pending.subscribe()
     }

@@ -61,19 +61,16 @@ impl Disk {
     }
 
     /// Returns the member ID, which is generated when the disk is initialized.
-    #[must_use]
     pub fn id(&self) -> MemberId {
         self.store.id()
     }
 
     /// Returns the genesis of the group that the disk is assigned to, if any.
-    #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.store.genesis()
     }
 
     /// Whether the disk holds any Raft state: log entries or a vote.
-    #[must_use]
     pub fn has_state(&self) -> bool {
         self.store.has_state()
     }
@@ -96,13 +93,11 @@ impl Disk {
     }
 
     /// Returns the ID of the last log entry.
-    #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.store.last()
     }
 
     /// Returns the member's freeze state.
-    #[must_use]
     pub(crate) fn freeze_state(&self) -> &Freeze {
         &self.freeze
     }
@@ -176,7 +171,6 @@ impl Disk {
     }
 
     /// Returns the staging directory in which a restored log is assembled for the next incarnation.
-    #[must_use]
     pub(crate) fn staging_dir(&self) -> PathBuf {
         self.folder.join(log_store::RESTORED)
     }
@@ -228,7 +222,6 @@ impl Disk {
     }
 
     /// Returns the log store.
-    #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
     }

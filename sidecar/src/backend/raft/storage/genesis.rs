@@ -25,7 +25,6 @@ pub struct Genesis {
 
 impl Genesis {
     /// Creates the genesis of a group with static membership.
-    #[must_use]
     pub fn fixed(incarnation: Incarnation) -> Self {
         let durability = Durability::default();
         let ancestors = Vec::new();
@@ -33,20 +32,17 @@ impl Genesis {
     }
 
     /// Converts to the operator's representation. Returns `None` with static membership.
-    #[must_use]
     pub(crate) fn to_wire(&self) -> Option<group::Genesis> {
         let Self { incarnation, base, first, durability, ancestors } = self.clone();
         Some(group::Genesis { incarnation, base, first: first?, durability, ancestors })
     }
 
     /// Converts a Raft index to a position.
-    #[must_use]
     pub fn position(&self, index: u64) -> Position {
         ancestor::position(self.base, &self.ancestors, index)
     }
 
     /// Converts a position to a Raft index. A position that was never assigned maps to the next entry.
-    #[must_use]
     pub fn index(&self, position: Position) -> u64 {
         ancestor::index(self.base, &self.ancestors, position)
     }

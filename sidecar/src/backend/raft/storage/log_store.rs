@@ -128,13 +128,11 @@ impl Store {
     }
 
     /// Returns the ID of the member that owns the store.
-    #[must_use]
     pub fn id(&self) -> MemberId {
         self.id
     }
 
     /// Returns the genesis of the group that the store is assigned to, if any.
-    #[must_use]
     pub fn genesis(&self) -> Option<&Genesis> {
         self.shared.genesis.get()
     }
@@ -153,20 +151,17 @@ impl Store {
 
     /// Watches the index below which all entries are committed, applied and on the local disk. It never
     /// decreases.
-    #[must_use]
     pub fn committed(&self) -> watch::Receiver<u64> {
         self.shared.committed.subscribe()
     }
 
     /// Watches the index below which entries are visible to readers: committed and, if the durability mode
     /// requires it, published. It never decreases.
-    #[must_use]
     pub fn readable(&self) -> watch::Receiver<u64> {
         self.shared.readable.subscribe()
     }
 
     /// Watches for a fatal storage error, after which the member must stop.
-    #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<Error>> {
         self.shared.failed.subscribe()
     }
@@ -196,37 +191,31 @@ impl Store {
     }
 
     /// Returns the newest proposal's log time, which is the lower bound for the next one.
-    #[must_use]
     pub fn log_time(&self) -> i64 {
         self.shared.state().log_time
     }
 
     /// Returns the number of appended bytes that are not yet flushed or not yet committed.
-    #[must_use]
     pub fn backlog(&self) -> usize {
         self.shared.state().backlog()
     }
 
     /// Returns the first retained index.
-    #[must_use]
     pub fn first(&self) -> u64 {
         self.shared.state().first()
     }
 
     /// Returns the ID of the last appended entry.
-    #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.shared.state().last
     }
 
     /// Returns the index after the last entry.
-    #[must_use]
     pub fn next(&self) -> u64 {
         self.shared.state().next()
     }
 
     /// Whether the store holds any Raft state: log entries or a vote.
-    #[must_use]
     pub fn has_state(&self) -> bool {
         self.shared.state().has_state()
     }
@@ -253,7 +242,6 @@ impl Store {
     }
 
     /// Returns the last entry recorded as applied, and the membership at that entry.
-    #[must_use]
     pub fn applied(&self) -> (Option<LogId>, StoredMembership) {
         let state = self.shared.state();
         (state.applied, state.membership.clone())
@@ -286,26 +274,22 @@ impl Store {
     }
 
     /// Whether readers wait for entries to be published, in which case plain records must be tracked too.
-    #[must_use]
     pub(crate) fn requires_publishing(&self) -> bool {
         self.shared.state().unpublished.is_some()
     }
 
     /// Returns the number of applied entries not known to be published. Always 0 unless durability is
     /// `Published`.
-    #[must_use]
     pub(crate) fn unpublished(&self) -> usize {
         self.shared.state().unpublished.as_ref().map_or(0, VecDeque::len)
     }
 
     /// Returns the ingest and publish progress recorded by the applied entries.
-    #[must_use]
     pub fn topics(&self) -> TopicProgress {
         self.shared.state().topics.clone()
     }
 
     /// Whether the applied entry at `index` is a proposal that was dropped as out of sequence or after a seal.
-    #[must_use]
     pub fn is_dropped(&self, index: u64) -> bool {
         self.shared.state().topics.is_dropped(index)
     }
@@ -345,7 +329,6 @@ impl Store {
     }
 
     /// Returns how long the current disk write has been running, or `None` if the writer is idle.
-    #[must_use]
     pub(crate) fn writing_for(&self) -> Option<Duration> {
         self.shared.state().writing.map(|since| since.elapsed())
     }

@@ -51,7 +51,6 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// Creates a state machine that resumes from the store's applied state.
-    #[must_use]
     pub fn new(store: Store, bound: SnapshotBound) -> Self {
         Self { store, bound }
     }

@@ -112,7 +112,6 @@ impl DiskMonitor {
 
     /// Returns a warning if the disk is full or nearly full. Nearly full means twice the reserve or less,
     /// which leaves an administrator time to act.
-    #[must_use]
     pub fn trouble(&self) -> Option<Trouble> {
         let mut available = self.space();
         available.free = available.free.saturating_add(self.cached.load(Ordering::Relaxed));

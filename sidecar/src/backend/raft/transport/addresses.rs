@@ -69,7 +69,6 @@ impl AddressBook {
     }
 
     /// Returns the overrides that are still valid.
-    #[must_use]
     pub fn all(&self) -> BTreeMap<MemberId, Member> {
         let overrides = self.0.overrides.lock().clone();
         let if_valid = |(id, entry): (MemberId, AddressOverride)| {
@@ -79,7 +78,6 @@ impl AddressBook {
     }
 
     /// Returns a member's current address, or `fallback` if the configuration has none.
-    #[must_use]
     pub fn resolve(&self, id: MemberId, fallback: &Member) -> Member {
         // openraft keeps using the address that it had when replication started.
         let configured = self.configured(id).unwrap_or_else(|| fallback.clone());
@@ -129,7 +127,6 @@ fn require_unfrozen(freeze: &Freeze) -> Result<(), Error> {
 }
 
 /// Applies the checks of [`ResolvingTransport`] to each message of a stream.
-#[derive(Debug)]
 struct ResolvedStream {
     inner: Box<dyn RpcStream>,
     id: MemberId,

@@ -27,7 +27,6 @@ pub(crate) struct RpcHandler {
 
 impl RpcHandler {
     /// Creates the handler.
-    #[must_use]
     pub(crate) fn new(node: Arc<RaftNode>, sequencer: Arc<Sequencer>) -> Self {
         Self { node, sequencer, head: None, fence: Arc::default() }
     }

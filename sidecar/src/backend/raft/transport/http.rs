@@ -33,7 +33,6 @@ pub struct PeerTransport(PeerClient);
 
 impl PeerTransport {
     /// Wraps a peer client.
-    #[must_use]
     pub fn new(peers: PeerClient) -> Self {
         Self(peers)
     }

@@ -35,7 +35,7 @@ pub trait RaftTransport: Send + Sync + fmt::Debug {
 /// An ordered stream of RPCs to one member. The member MUST start the requests in order, and MUST respond in order.
 /// After an error, the caller drops the stream.
 #[async_trait]
-pub trait RpcStream: Send + fmt::Debug {
+pub trait RpcStream: Send {
     /// Queues a request. The caller limits how many have no response yet.
     ///
     /// # Errors
@@ -87,7 +87,6 @@ pub enum RpcRequest {
 
 impl RpcRequest {
     /// Returns the name used in URL paths, metrics and logs.
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Vote(_) => "vote",

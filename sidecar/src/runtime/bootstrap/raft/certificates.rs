@@ -16,7 +16,6 @@ use crate::agent::Agent;
 use crate::backend::raft::peers::certificate_cache::{self, CachedCertificate};
 use crate::backend::raft::peers::identity::{Identity, Material, Scope};
 use crate::backend::raft::peers::issuance::{Issuer, issue};
-use crate::config::Locations;
 use crate::config::watcher::State;
 use crate::log::failures::Operation;
 
@@ -52,11 +51,10 @@ pub(super) struct Certificates {
 impl Certificates {
     pub(super) fn new(
         agent: Agent,
-        locations: &Locations,
+        token: PathBuf,
+        folder: PathBuf,
         identity: watch::Sender<Option<Arc<Identity>>>,
     ) -> Self {
-        let token = locations.token.clone();
-        let folder = locations.identity.clone();
         let due = Instant::now();
         Self {
             agent,
@@ -261,23 +259,16 @@ mod tests {
         Agent::new(pod, configs.subscribe(), Metrics::default(), BufferPool::default())
     }
 
+    fn certificates(agent: Agent) -> Certificates {
+        Certificates::new(agent, "/nowhere".into(), "/nowhere".into(), watch::Sender::default())
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_failed_request_is_repeated_at_once_only_for_a_changed_issuer() {
         let configs = watch::Sender::default();
         let issuer =
             |authorities: &str| Issuer { address: "localhost:1".into(), authorities: authorities.into() };
-        let mut certificates = Certificates {
-            agent: agent(&configs),
-            token: "/nowhere".into(),
-            folder: "/nowhere".into(),
-            identity: watch::Sender::default(),
-            parsed: None,
-            issued: None,
-            ca_bundle: None,
-            issuer: Some(issuer("old")),
-            due: Instant::now(),
-            backoff: None,
-        };
+        let mut certificates = Certificates { issuer: Some(issuer("old")), ..certificates(agent(&configs)) };
         certificates.request(&issuer("old")).await;
         certificates.check_issuer(Some(&issuer("old")));
         assert!(certificates.due > Instant::now());
@@ -288,24 +279,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn renewal_follows_the_wall_clock_after_a_suspend() {
         let configs = watch::Sender::default();
-        let nowhere = PathBuf::from("/nowhere");
         let agent = agent(&configs);
         let stop = CancellationToken::new();
         let [authorities, certificate, key] = [const { String::new() }; 3];
         let material = Material { authorities, certificate, key };
         // Renewal was due after eight hours, and the machine was suspended for nine.
-        let certificates = Certificates {
-            agent: agent.clone(),
-            token: nowhere.clone(),
-            folder: nowhere,
-            identity: watch::Sender::default(),
-            parsed: None,
-            issued: Some(CachedCertificate::new(material, 8 * HOUR, SystemTime::now() - 9 * HOUR)),
-            ca_bundle: None,
-            issuer: None,
-            due: Instant::now() + 8 * HOUR,
-            backoff: None,
-        };
+        let issued = Some(CachedCertificate::new(material, 8 * HOUR, SystemTime::now() - 9 * HOUR));
+        let certificates =
+            Certificates { issued, due: Instant::now() + 8 * HOUR, ..certificates(agent.clone()) };
         let running = tokio::spawn(certificates.run(stop.clone()));
         tokio::time::sleep(2 * AGE_CHECK_INTERVAL).await;
         let troubles = agent.blocked_operations().troubles();

@@ -113,13 +113,7 @@ mod tests {
             genesis,
             election_timeout_ms: 1000,
             heartbeat_interval_ms: 100,
-            identity: None,
-            issuer: None,
-            authorities: None,
-            gone: Vec::new(),
-            ingest: None,
-            publish: None,
-            fixed: None,
+            ..Group::default()
         };
         let reason = |configured: Option<&str>, stored: Option<&str>| {
             let stored = stored.map(|name| Genesis::from(genesis(name)));

@@ -72,7 +72,9 @@ pub(super) async fn wait_for_leader(
 
     let closing = CancellationToken::new();
     let serving = server::serve(listener, routes, identities, refusals, closing.clone());
-    let renewing = Certificates::new(agent.clone(), locations, identity).run(closing.clone());
+    let renewing =
+        Certificates::new(agent.clone(), locations.token.clone(), locations.identity.clone(), identity)
+            .run(closing.clone());
     let waiting = async {
         let is_confirmed = tokio::select! {
             () = stop.cancelled() => false,

@@ -42,13 +42,11 @@ impl KeySet {
     }
 
     /// Whether any token can be verified.
-    #[must_use]
     pub fn has_usable_key(&self) -> bool {
         self.keys.iter().any(|key| key.public.is_ok())
     }
 
     /// Names the signing keys that cannot be used and says why, or says that there are no signing keys.
-    #[must_use]
     pub fn problem(&self) -> Option<String> {
         let is_unsupported = |key: &&Key| matches!(key.public, Err(Unusable::Unsupported(_)));
         let unsupported: Vec<_> = self.keys.iter().filter(is_unsupported).collect();

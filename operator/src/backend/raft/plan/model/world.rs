@@ -43,7 +43,7 @@ pub(super) enum ModelEvent {
     RecreateGroup,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Agent {
     pub(super) id: MemberId,
     pub(super) zone: u8,
@@ -233,19 +233,7 @@ impl World {
             );
             return;
         }
-        let agent = Agent {
-            id: MemberId(self.last_id),
-            zone: zone % 3,
-            terminating: false,
-            unresponsive: false,
-            partitioned: false,
-            open: false,
-            held: false,
-            released: false,
-            genesis: None,
-            last: None,
-            membership: None,
-        };
+        let agent = Agent { id: MemberId(self.last_id), zone: zone % 3, ..Agent::default() };
         self.pods.entry(name).or_insert(agent);
     }
 
@@ -278,18 +266,14 @@ impl World {
             claims,
             wanted,
             committed: self.committed,
-            heard: None,
-            seen: None,
-            dealt: None,
             recover: self.recover.clone(),
             lost: self.lost,
             published_once: self.published,
-            archive: Default::default(),
             surveyed: self.surveyed(),
-            unread: false,
             decisions: self.published.then(|| self.decisions()),
             pods: pods.collect(),
             fresh: Incarnation(format!("history-{}", self.observations)),
+            ..Facts::default()
         };
         Observation { facts, version: self.version, changes: self.changes }
     }

@@ -37,7 +37,6 @@ pub struct KafkaDecisions {
 
 impl KafkaDecisions {
     /// Creates a handle for the incarnation that `genesis` describes.
-    #[must_use]
     pub fn new(topic: Topic, guarantee: Guarantee, genesis: Genesis) -> Self {
         Self { topic, guarantee, genesis, earlier_ids: Vec::new() }
     }
@@ -156,7 +155,6 @@ fn now() -> i64 {
 }
 
 /// A reader for the entries on a decisions topic.
-#[derive(Debug)]
 pub struct Entries {
     genesis: Genesis,
     /// Reads up to the end offset at the time of opening.
@@ -217,7 +215,6 @@ impl Decisions for KafkaDecisions {
     }
 }
 
-#[derive(Debug)]
 struct KafkaWriter {
     decisions: KafkaDecisions,
     mirror: Mirror,

@@ -189,7 +189,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use decree_wire::record::encode_control;
-    use decree_wire::settings::{Dedup, Settings};
+    use decree_wire::settings::Settings;
 
     use super::*;
     use crate::backend::raft::mirror::kafka::record::EntryLocation;
@@ -225,12 +225,9 @@ mod tests {
             let settings = Settings {
                 engine,
                 cluster: "c".into(),
-                version: None,
                 level: Some(decree_wire::PROTOCOL_LEVEL),
-                totals: None,
-                events: None,
-                dedup: Dedup::default(),
                 classes,
+                ..Settings::default()
             };
             let record = encode_control(&Control::Settings(settings)).unwrap();
             let settings = crate::backend::raft::leader::CommittedEntry { record, ..entry(at, None) };

@@ -46,7 +46,6 @@ pub struct KafkaProposalSource {
 
 impl KafkaProposalSource {
     /// Creates a source for the topic. `lost` counts proposals that never reach an application.
-    #[must_use]
     pub fn new(topic: Topic, lost: Counter) -> Self {
         Self { topic, lost, counted: AtomicI64::new(0), measured: Arc::default(), not_before_ms: None }
     }
@@ -147,7 +146,6 @@ fn truncation_error(topic: &str, detail: &str) -> Error {
     ))
 }
 
-#[derive(Debug)]
 struct KafkaProposals {
     reader: Reader,
     id: String,

@@ -15,7 +15,6 @@ const RECORDS: usize = 1000;
 const BYTES: usize = 1 << 20;
 
 /// A reader for a range of offsets.
-#[derive(Debug)]
 pub(super) struct RangeReader {
     reader: Reader,
     topic: String,

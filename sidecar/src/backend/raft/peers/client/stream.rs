@@ -1,6 +1,5 @@
 //! The caller's end of a stream, which is one HTTP/2 request that carries many messages in order.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,12 +20,6 @@ pub(crate) struct PeerStream {
     link: Arc<Link>,
     connection: ConnectionId,
     _call: OwnedSemaphorePermit,
-}
-
-impl fmt::Debug for PeerStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerStream").field("connection", &self.connection).finish_non_exhaustive()
-    }
 }
 
 impl PeerStream {

@@ -11,7 +11,6 @@ const MAX_OFFERS: usize = 8;
 
 impl Store {
     /// Returns the snapshot metadata, if there is a snapshot.
-    #[must_use]
     pub fn snapshot(&self) -> Option<SnapshotMeta> {
         self.shared.state().snapshot.clone()
     }

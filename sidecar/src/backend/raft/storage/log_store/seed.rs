@@ -96,13 +96,11 @@ impl OfflineStore {
     }
 
     /// Returns the ID of the member that owns the store.
-    #[must_use]
     pub fn id(&self) -> MemberId {
         self.id
     }
 
     /// Returns the ID of the last entry.
-    #[must_use]
     pub fn last(&self) -> Option<LogId> {
         self.last
     }
