@@ -41,7 +41,15 @@ const CRATES: [(&str, &str, &[&str]); 14] = [
     (
         "decree-e2e",
         "e2e",
-        &["decree-start", "decree-wire", "decree-crds", "decree-kafka", "decree-pulsar", "decree-bench"],
+        &[
+            "decree-start",
+            "decree-wire",
+            "decree-crds",
+            "decree-tls",
+            "decree-kafka",
+            "decree-pulsar",
+            "decree-bench",
+        ],
     ),
 ];
 
