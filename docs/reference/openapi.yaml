@@ -519,6 +519,8 @@ components:
         | --- | --- |
         | 400 `bad-request` | A header, parameter or body is invalid. |
         | 400 `call-not-marked` | With `concurrency`, a recorded call lacks `decree-command`. |
+        | 400 `credentials-not-covered` | No setting says what becomes of the write's [credentials](http-api.md#credentials). |
+        | 400 `no-rule` | The write [matches no rule](http-api.md#writes-without-a-rule). |
         | 400 `not-enrichable`, 415 `not-json` | The request [cannot be enriched](../how-to/upstreams.md#requests-that-are-refused). |
         | 401 `invalid-token` | The [token](http-api.md#tokens) is missing or invalid. |
         | 401 `restricted` | The local API is [restricted](local-api.md#restricted-access). |
@@ -530,6 +532,7 @@ components:
         | 409 `call-after-handler` | A recorded call came [after its handler had ended](../how-to/upstreams.md#calls-after-the-response). |
         | 409 `id-reused` | A command with [different content](../guarantees.md#exactly-once-application) has this ID. If this is a retry, do not resend it under another. |
         | 409 `limit-reached` | A [limit on counters and sets](limits.md#counters-and-sets) was reached. |
+        | 409 `other-caller` | This command was applied for [another caller](http-api.md#callers). If this is a retry, do not resend it under another ID. |
         | 409 `refused` | The export, the import or the request to a subscription is not possible. |
         | 409 `version-behind` | Use a pod that supports the log's version. Port 7072 responds with 503 instead. |
         | 410 `outcome-gone` | The command was applied, but its response was aborted or not retained. Do not resend it. |
@@ -961,7 +964,6 @@ components:
         | `localApiRestricted` | `true` if the sidecar enforces `spec.restrictLocalApi`. |
         | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A new pod is `prepared` once it has fetched the newest snapshot. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
         | `withoutKey` | Commands that [had no key](keys.md#requests-without-a-key): for each `reason` and `rule` (an index from 0), a `message`, their `count` and the latest `position`. |
-        | `uncheckedCredentials` | In a class without `authorize`, the credential headers that were removed from commands whose status showed no denial. |
         | `directCalls` | The addresses of [direct calls](../how-to/direct-calls.md): for each, the `scheme`, `host` and `port`, a command's `route`, and any `upstream` and `matchUrl` at that address. |
         | `instance` | A number that changes when the application restarts. A request for a resync names it. |
         | `resyncObstacle` | Why a resync cannot take this agent's state now, if it cannot |

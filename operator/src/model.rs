@@ -6,6 +6,7 @@ pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
 pub(crate) mod duration;
+mod enrichment_paths;
 #[cfg(not(decree_quickstart))]
 #[cfg_attr(not(feature = "controller"), allow(dead_code))]
 pub(crate) mod env_defaults;
@@ -13,6 +14,7 @@ pub mod feature_files;
 #[cfg(not(decree_quickstart))]
 #[cfg(feature = "controller")]
 pub(crate) mod import;
+pub(crate) mod lent_headers;
 pub mod local_api;
 #[cfg(not(decree_quickstart))]
 pub mod mesh;

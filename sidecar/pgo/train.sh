@@ -62,7 +62,7 @@ http {
 }
 END
     start nginx -p "$directory/$n" -c nginx.conf -e stderr
-    start "$binary" --pod app-$n --app-port 1718$n --restart Container \
+    start "$binary" --pod app-$n --app-port 1718$n --state-in-memory \
         --document $n/document --state $n/state --run $n/run \
         --api 127.0.0.1:1710$n --health 127.0.0.1:1711$n --replicate 127.0.0.1:1712$n --peers 127.0.0.1:1713$n
 done

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use decree_wire::direct_call::DirectCall;
 use decree_wire::document::{Class, Document, Mode};
-use decree_wire::heartbeat::{CallsFor, State, Trouble, reason};
+use decree_wire::heartbeat::{CallsFor, State, Trouble};
 use decree_wire::position::EngineName;
 use http::HeaderMap;
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ pub(crate) mod log_time;
 pub mod readiness;
 pub mod shutdown;
 pub mod status;
+mod substitution;
 mod traffic;
 mod withdrawal;
 
@@ -300,29 +301,6 @@ impl Agent {
         self.phase() == Phase::Running && self.engine().is_some_and(is_running)
     }
 
-    /// The report that the application lacks an acknowledged write, if it does.
-    pub(crate) fn missing_write(&self) -> Option<Trouble> {
-        self.engine()?.replica.with_progress(|progress| {
-            progress.warnings.iter().find(|warning| warning.reason == reason::WRITE_MISSING).cloned()
-        })
-    }
-
-    /// Whether other agents of the class may leave their traffic to this one. An agent that is ready only for lack of a
-    /// substitute does not qualify, or two faulty agents could each leave for the other.
-    pub(crate) fn can_substitute(&self) -> bool {
-        self.is_applying() && self.missing_write().is_none() && self.unready().is_empty()
-    }
-
-    /// Whether another agent has recently said that it can take this one's traffic. Raft members say so over the peer
-    /// port, and other agents in the log.
-    fn has_substitute(&self) -> bool {
-        if self.member().is_some() {
-            self.0.features.withdrawal.lock().has_substitute()
-        } else {
-            self.0.features.peer_lag.lock().any_keeps_up(Instant::now())
-        }
-    }
-
     /// All current problems, including those that do not affect readiness.
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(readiness::troubles);
@@ -330,6 +308,7 @@ impl Agent {
         let stall = self.0.features.withdrawal.lock().trouble();
         // Any other reason to be unready is nearer to the cause.
         troubles.extend(stall.filter(|_| self.blockers().is_empty()));
+        troubles.extend(self.withdrawn());
         troubles.extend(self.0.blocked_operations.troubles());
         troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());
@@ -339,8 +318,8 @@ impl Agent {
         troubles.extend(self.0.features.events.trouble());
         troubles.extend(self.0.features.import.get().and_then(|import| import.trouble()));
         troubles.extend(self.0.features.writes_stopped());
-        if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
-            troubles.extend(self.0.features.traffic.trouble(&rules));
+        if let Ok(Class { mode: Mode::Replicate { .. }, .. }) = self.class() {
+            troubles.extend(self.0.features.traffic.trouble(&self.0.features.capture_settings()));
             troubles.extend(self.0.features.traffic.token_keys_trouble());
             troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.capture_settings()));
         }

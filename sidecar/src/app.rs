@@ -15,6 +15,7 @@ use crate::util::buffer::BufferedBytes;
 pub mod classify;
 pub mod http;
 pub mod instance;
+pub(crate) mod loopback;
 pub mod probe;
 pub(crate) mod request_summary;
 pub mod scripted;

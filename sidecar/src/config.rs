@@ -53,7 +53,7 @@ pub struct Pod {
     #[arg(long = "command-version", env = env::VERSION, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub version: u32,
     /// What is restarted to reset the application's state: its container or the whole pod.
-    #[arg(long, env = env::RESTART, default_value_t = Restart::default())]
+    #[arg(long, env = env::RESTART, default_value_t = Restart::default(), default_value_if("state_in_memory", "true", "Container"))]
     pub restart: Restart,
     /// The application container's original liveness probe as JSON, if it has one.
     #[arg(long, env = env::LIVENESS)]
@@ -111,6 +111,10 @@ pub struct Locations {
     /// changes.
     #[arg(long, env = env::VOLUME, requires = "uid")]
     pub volume: Option<PathBuf>,
+    /// The application keeps no state when its process restarts. Without this or `--volume`, a standalone member replays
+    /// the log into no restarted application. It makes `Container` the default of `--restart`.
+    #[arg(long, env = "DECREE_STATE_IN_MEMORY")]
+    pub state_in_memory: bool,
     /// Directory for the Unix socket.
     #[arg(long, env = "DECREE_RUN", default_value = path::RUN)]
     pub run: PathBuf,

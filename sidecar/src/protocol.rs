@@ -6,6 +6,7 @@ pub(crate) mod calls;
 pub(crate) mod cloud_event;
 pub(crate) mod note;
 pub(crate) mod pacing;
+pub(crate) mod rank;
 pub(crate) mod revisions;
 pub(crate) mod rounds;
 pub(crate) mod snapshot_key;

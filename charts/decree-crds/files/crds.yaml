@@ -79,10 +79,8 @@ spec:
                           type: string
                         deliverHeaders:
                           description: |-
-                            Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers are not
-                            stored in the log, unless `replicate.storeHeaders` names them. Unless `replicate.authorize` is set, anyone who
-                            can reach sidecar port 7072 can write with these credentials. Use `replicate.isolate` to block direct access to
-                            the application's port.
+                            Headers added to every delivery, such as an API token. They replace a client's headers of the same names. With
+                            `replicate`, this requires `replicate.authorize`, because every admitted write gets these credentials.
                           nullable: true
                           properties:
                             secret:
@@ -220,11 +218,12 @@ spec:
                           type: integer
                         onDivergence:
                           description: |-
-                            What to do when agents diverge. Report: set the `Diverged` condition. Rebuild: also evict each agent whose
-                            digest or state differs from that of a majority of its class, so that it is rebuilt from the log. Default:
-                            Report.
+                            What to do when agents diverge. Report: only set the `Diverged` condition. Withdraw: also take each agent that a
+                            majority contradicts out of its Service, and all but one in a tie. Rebuild: also evict each agent whose digest or
+                            state differs from that of a majority of its class, so that it is rebuilt from the log. Default: Withdraw.
                           enum:
                           - Report
+                          - Withdraw
                           - Rebuild
                           nullable: true
                           type: string
@@ -578,10 +577,13 @@ spec:
                         authorize:
                           description: |-
                             Checks the client's credentials before a request is ordered. Set exactly one of `path` and `url`, which
-                            name a forward-auth endpoint, and `jwt`. Default: every request is ordered. See
+                            name a forward-auth endpoint, `jwt` and `anyone`. Default: every request is ordered. See
                             docs/reference/http-api.md#authorization.
                           nullable: true
                           properties:
+                            anyone:
+                              description: Admits every client, although the class has `app.deliverHeaders`. Cannot be combined with another field.
+                              type: boolean
                             credentialHeaders:
                               description: |-
                                 Up to 16 request headers, such as `X-Api-Key`, that carry credentials. Like `Authorization` and `Cookie`,
@@ -718,8 +720,8 @@ spec:
                                 rule: self.matches('^https?://[^/@?# ]+([/?][^# ]*)?$')
                           type: object
                           x-kubernetes-validations:
-                          - message: exactly one of authorize.jwt, authorize.path and authorize.url must be set. Use jwt for bearer tokens, path for the application itself, or url for another service.
-                            rule: 'has(self.jwt) ? (!has(self.path) && !has(self.url)) : (has(self.path) != has(self.url))'
+                          - message: 'exactly one of authorize.jwt, authorize.path and authorize.url must be set, or else anyone: true. Use jwt for bearer tokens, path for the application itself, or url for another service.'
+                            rule: '[has(self.jwt), has(self.path), has(self.url), has(self.anyone) && self.anyone].exists_one(x, x)'
                         concurrency:
                           description: |-
                             Maximum number of commands with different keys that are applied at the same time. Set it if and only if
@@ -730,6 +732,16 @@ spec:
                           minimum: 1.0
                           nullable: true
                           type: integer
+                        dropHeaders:
+                          description: |-
+                            Up to 16 request headers, such as `Cookie`, that the application does not need for a write. They are removed
+                            from each command.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 16
+                          type: array
                         isolate:
                           description: |-
                             Creates a NetworkPolicy that blocks the application's port from outside the pod, so that requests
@@ -750,6 +762,35 @@ spec:
                             application does not. Default: true.
                           nullable: true
                           type: boolean
+                        passThrough:
+                          description: |-
+                            Up to 32 kinds of requests that only read, although their method is that of a write. They are proxied to the
+                            local application, unless they match a rule whose `pathPrefix` is at least as long.
+                          items:
+                            description: Selects requests that only read, by method and path.
+                            properties:
+                              methods:
+                                description: HTTP methods, 1 to 8.
+                                items:
+                                  maxLength: 20
+                                  minLength: 1
+                                  pattern: ^[A-Za-z][A-Za-z-]*$
+                                  type: string
+                                maxItems: 8
+                                minItems: 1
+                                type: array
+                              pathPrefix:
+                                description: Path prefix to match, as in `rules`.
+                                maxLength: 1024
+                                minLength: 1
+                                pattern: ^/[^?#]*$
+                                type: string
+                            required:
+                            - methods
+                            - pathPrefix
+                            type: object
+                          maxItems: 32
+                          type: array
                         readYourWrites:
                           description: |-
                             Makes a client's reads wait for its own last write, with a token in a cookie and a header. Default: false. See
@@ -768,7 +809,8 @@ spec:
                         rules:
                           description: |-
                             Rules that select the requests that change application state, 1 to 32. Matching requests become
-                            commands. All others are proxied to the local application. See
+                            commands. Other writes are refused, except a POST if no rule names POST. Reads are proxied to the local
+                            application. Default: POST, PUT, PATCH and DELETE at every path. See
                             docs/reference/http-api.md#which-requests-are-replicated.
                           items:
                             description: Selects requests that become commands, by method and path.
@@ -993,15 +1035,14 @@ spec:
                             Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with
                             each command and delivered to the application. The log and its snapshots then hold these credentials.
                             Headers that the sidecar always drops, and those in `authorize.identityHeaders`, cannot be listed.
-                            Default: `Authorization` and `Cookie` are dropped.
+                            Default: a write with credentials is refused, unless `authorize` checks them or `dropHeaders` names them.
+                            See docs/reference/http-api.md#credentials.
                           items:
                             maxLength: 256
                             minLength: 1
                             type: string
                           maxItems: 16
                           type: array
-                      required:
-                      - rules
                       type: object
                     rollout:
                       description: |-

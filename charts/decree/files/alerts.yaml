@@ -32,7 +32,7 @@ groups:
       max by (engine, reason) (
         (
           (decree_trouble{reason=~"BareAgents|LateCall|LimiterNotRestored|LogConflict|UnreplicatedWrites|WriteMissing"} and decree_trouble offset 5m)
-          or (decree_operator_reason{group="CopiesDiffer", reason!~"Disputed|Diverged|HistoryMismatch|NotDeterministic|NotInjected|StateChanged"} and decree_operator_reason offset 5m)
+          or (decree_operator_reason{group="CopiesDiffer", reason!~"Disputed|Diverged|HistoryMismatch|NotDeterministic|NotInjected|StateChanged|Withdrawn"} and decree_operator_reason offset 5m)
         )
       )
     for: 1m

@@ -200,10 +200,8 @@ pub struct App {
     /// hook. See docs/how-to/deterministic.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deterministic: Option<Deterministic>,
-    /// Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers are not
-    /// stored in the log, unless `replicate.storeHeaders` names them. Unless `replicate.authorize` is set, anyone who
-    /// can reach sidecar port 7072 can write with these credentials. Use `replicate.isolate` to block direct access to
-    /// the application's port.
+    /// Headers added to every delivery, such as an API token. They replace a client's headers of the same names. With
+    /// `replicate`, this requires `replicate.authorize`, because every admitted write gets these credentials.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliver_headers: Option<DeliverHeaders>,
     /// Names of up to 32 pod volumes that hold only disposable data, such as caches or `/tmp`. A restarted
@@ -257,13 +255,15 @@ pub enum OnPoison {
     Skip,
 }
 
-/// What to do when agents diverge. Report: set the `Diverged` condition. Rebuild: also evict each agent whose
-/// digest or state differs from that of a majority of its class, so that it is rebuilt from the log. Default:
-/// Report.
+/// What to do when agents diverge. Report: only set the `Diverged` condition. Withdraw: also take each agent that a
+/// majority contradicts out of its Service, and all but one in a tie. Rebuild: also evict each agent whose digest or
+/// state differs from that of a majority of its class, so that it is rebuilt from the log. Default: Withdraw.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnDivergence {
     /// Only report it.
     Report,
+    /// Send the agents that may be wrong no requests.
+    Withdraw,
     /// Rebuild the agents in the minority.
     Rebuild,
 }
@@ -336,10 +336,17 @@ pub struct Health {
 #[serde(rename_all = "camelCase")]
 pub struct Replicate {
     /// Rules that select the requests that change application state, 1 to 32. Matching requests become
-    /// commands. All others are proxied to the local application. See
+    /// commands. Other writes are refused, except a POST if no rule names POST. Reads are proxied to the local
+    /// application. Default: POST, PUT, PATCH and DELETE at every path. See
     /// docs/reference/http-api.md#which-requests-are-replicated.
+    #[serde(default = "default_rules")]
     #[schemars(length(min = 1, max = 32))]
     pub rules: Vec<crate::engine::agents::Rule>, // full path: the derive imports its own `Rule`
+    /// Up to 32 kinds of requests that only read, although their method is that of a write. They are proxied to the
+    /// local application, unless they match a rule whose `pathPrefix` is at least as long.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub pass_through: Vec<PassThrough>,
     /// Read consistency for requests that match no rule. Local: proxied immediately, so the response may be
     /// stale. Barrier: proxied once this agent has applied everything ordered before the request, so the read
     /// is linearizable. Clients can override this with the `Decree-Read` header. Default: Local.
@@ -355,7 +362,7 @@ pub struct Replicate {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub isolate: bool,
     /// Checks the client's credentials before a request is ordered. Set exactly one of `path` and `url`, which
-    /// name a forward-auth endpoint, and `jwt`. Default: every request is ordered. See
+    /// name a forward-auth endpoint, `jwt` and `anyone`. Default: every request is ordered. See
     /// docs/reference/http-api.md#authorization.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorize: Option<Authorize>,
@@ -371,10 +378,16 @@ pub struct Replicate {
     /// Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with
     /// each command and delivered to the application. The log and its snapshots then hold these credentials.
     /// Headers that the sidecar always drops, and those in `authorize.identityHeaders`, cannot be listed.
-    /// Default: `Authorization` and `Cookie` are dropped.
+    /// Default: a write with credentials is refused, unless `authorize` checks them or `dropHeaders` names them.
+    /// See docs/reference/http-api.md#credentials.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
     pub store_headers: Vec<String>,
+    /// Up to 16 request headers, such as `Cookie`, that the application does not need for a write. They are removed
+    /// from each command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
+    pub drop_headers: Vec<String>,
     /// Maximum number of commands with different keys that are applied at the same time. Set it if and only if
     /// a rule has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 1,024.
     /// Above 128, new sidecars get a higher memory limit. Default: one command at a time. See docs/how-to/concurrency.md.
@@ -389,6 +402,31 @@ pub struct Replicate {
 
 // `Quantity` wraps a string, but does not implement `Eq`.
 impl Eq for Replicate {}
+
+impl Replicate {
+    /// Whether `authorize` refuses any client.
+    pub fn checks_clients(&self) -> bool {
+        self.authorize.as_ref().is_some_and(|authorize| !authorize.anyone)
+    }
+}
+
+/// The rules of a class that names none.
+pub fn default_rules() -> Vec<Rule> {
+    let methods = ["POST", "PUT", "PATCH", "DELETE"].map(str::to_owned).into();
+    vec![Rule { methods, path_prefix: "/".into(), ..Rule::default() }]
+}
+
+/// Selects requests that only read, by method and path.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PassThrough {
+    /// HTTP methods, 1 to 8.
+    #[schemars(length(min = 1, max = 8), inner(length(min = 1, max = 20), pattern(r"^[A-Za-z][A-Za-z-]*$")))]
+    pub methods: Vec<String>,
+    /// Path prefix to match, as in `rules`.
+    #[schemars(length(min = 1, max = 1024), pattern(r"^/[^?#]*$"))]
+    pub path_prefix: String,
+}
 
 /// Selects requests that become commands, by method and path.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,8 +10,8 @@ use super::tls::ClientTls;
 /// response admits the request.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new("has(self.jwt) ? (!has(self.path) && !has(self.url)) : (has(self.path) != has(self.url))")
-    .message("exactly one of authorize.jwt, authorize.path and authorize.url must be set. Use jwt for bearer tokens, path for the application itself, or url for another service."))]
+#[x_kube(validation = Rule::new("[has(self.jwt), has(self.path), has(self.url), has(self.anyone) && self.anyone].exists_one(x, x)")
+    .message("exactly one of authorize.jwt, authorize.path and authorize.url must be set, or else anyone: true. Use jwt for bearer tokens, path for the application itself, or url for another service."))]
 pub struct Authorize {
     /// A path of the local application. Must begin with `/`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,9 +41,17 @@ pub struct Authorize {
     /// `credentialHeaders`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt: Option<Jwt>,
+    /// Admits every client, although the class has `app.deliverHeaders`. Cannot be combined with another field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub anyone: bool,
 }
 
 impl Authorize {
+    /// `{anyone: true}`.
+    pub fn anyone() -> Self {
+        Self { anyone: true, ..Self::default() }
+    }
+
     /// Whether clients present ServiceAccount tokens of the engine's own cluster.
     pub fn uses_service_accounts(&self) -> bool {
         self.jwt.as_ref().is_some_and(|jwt| jwt.issuer.is_none() && jwt.jwks_url.is_none())

@@ -90,6 +90,9 @@ pub mod header {
     pub const ENDED: &str = "decree-ended";
     /// In a record: the class whose sidecar proposed the command. Older sidecars ignore it, unlike an attribute.
     pub const PROPOSER: &str = "decree-proposer";
+    /// Among the stored headers of a client's request, and in its outcome: a hash that stands for the client. Neither
+    /// clients nor applications receive it.
+    pub const CALLER: &str = "decree-caller";
     /// A command's ID, in responses.
     pub const ID: &str = "decree-id";
     /// `true` in the response to a duplicate command.
@@ -147,10 +150,11 @@ pub mod header {
         reserved_suffix(header).is_some()
     }
 
-    /// Returns whether an application might take the lowercase `header` for one that the sidecar adds to a delivery.
-    pub(crate) fn is_set_at_delivery(header: &str) -> bool {
+    /// Returns whether a stored request's lowercase `header` is withheld from the application, which might take it for
+    /// one that the sidecar adds to a delivery.
+    pub(crate) fn is_withheld(header: &str) -> bool {
         reserved_suffix(header).is_some_and(|suffix| {
-            [POSITION, TIME, SEED, HOOK, VERSION]
+            [POSITION, TIME, SEED, HOOK, VERSION, CALLER]
                 .iter()
                 .any(|reserved| reserved.strip_prefix(RESERVED) == Some(suffix))
         })

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
+use crate::attributes::header;
 use crate::attributes::{TYPE_IMPORT, TYPE_SCHEDULE, TYPE_SUBSCRIPTION, TYPE_TOTALS, name};
 use crate::position::{EngineName, Incarnation, Position};
 
@@ -53,6 +54,18 @@ pub struct Request {
 }
 
 /// Shows the names of the headers, but not their values, which may be credentials.
+impl Request {
+    /// The hash that stands for the client. `None` if Decree made the request, or the log's level records no callers.
+    pub fn caller(&self) -> Option<&Bytes> {
+        self.headers.iter().find(|(name, _)| name == header::CALLER).map(|(_, value)| value)
+    }
+
+    /// The stored headers, without the caller.
+    pub fn client_headers(&self) -> impl Iterator<Item = &(String, Bytes)> {
+        self.headers.iter().filter(|(name, _)| name != header::CALLER)
+    }
+}
+
 impl fmt::Debug for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();

@@ -105,7 +105,7 @@ impl Builder {
         let stored = command.request.as_ref().map_or(&[][..], |request| &request.headers);
         let mut headers = HeaderMap::with_capacity(USUAL_HEADERS + command.extensions.len() + stored.len());
         for (name, value) in stored {
-            if !header::is_set_at_delivery(name)
+            if !header::is_withheld(name)
                 && let Ok(name) = HeaderName::from_bytes(name.as_bytes())
                 && let Ok(value) = HeaderValue::from_maybe_shared(value.clone())
             {

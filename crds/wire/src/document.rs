@@ -97,6 +97,9 @@ pub struct Document {
     /// The classes whose SQLite databases are pinned, instead of being read in a pause.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub pin_sqlite: Vec<String>,
+    /// The classes whose diverged agents keep serving.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub report_divergence: Vec<String>,
     /// The classes whose rollout strategy is `Handover`, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub rollouts: BTreeMap<String, Rollout>,
@@ -456,6 +459,13 @@ impl Document {
         settings.engine == self.engine && settings.cluster == self.cluster
     }
 
+    /// Whether `class` replicates requests with `deliverHeaders`, and checks no client.
+    pub fn gives_headers_to_anyone(&self, class: &Class) -> bool {
+        let has_jwt = self.proxies.get(&class.name).is_some_and(|proxy| proxy.jwt.is_some());
+        let is_checked = has_jwt || class.proxy.authorize.is_some();
+        class.deliver_headers.is_some() && matches!(class.mode, Mode::Replicate { .. }) && !is_checked
+    }
+
     fn validation_errors(&self) -> Vec<String> {
         let mut errors = Vec::new();
         let mut check = |ok: bool, message: &str| {
@@ -492,6 +502,16 @@ impl Document {
                 "events requires group.fixed.settings.events",
             );
         }
+        // The operator checks this in the spec, where it can spare an engine that already runs.
+        check(
+            fixed.is_none()
+                || self
+                    .classes
+                    .iter()
+                    .all(|class| class.proxy.anyone_may_write || !self.gives_headers_to_anyone(class)),
+            "deliverHeaders would give its credentials to every client's write: set the class's authorize, or its \
+             \"anyoneMayWrite\": true",
+        );
         check(!self.classes.is_empty(), "classes is empty");
         check(self.heartbeat_ms > 0, "heartbeatMs is 0");
         check(self.classes.iter().all(|c| c.port != 0), "a class has port 0");

@@ -348,8 +348,10 @@ pub mod reason {
     pub const APPLICATION_USES_TLS: &str = "ApplicationUsesTls";
     /// The application needs the hook of `app.deterministic`, and has not loaded it.
     pub const HOOK_NOT_LOADED: &str = "HookNotLoaded";
-    /// A successful write matched no replication rule.
-    pub const UNREPLICATED_WRITES: &str = "UnreplicatedWrites";
+    /// The agent has diverged, and leaves its requests to another.
+    pub const WITHDRAWN: &str = "Withdrawn";
+    /// A write was refused, because no rule matches it or no setting covers its credentials.
+    pub const WRITES_REFUSED: &str = "WritesRefused";
     /// The application responded with 401 or 403 to a request whose credentials were not stored.
     pub const CREDENTIALS_DROPPED: &str = "CredentialsDropped";
     /// The log volume is low on space.

@@ -63,6 +63,9 @@ pub enum LogCapability {
     UnhashedComments,
     /// Settings can name generator 7.
     Generator7,
+    /// A client's request names its [caller](crate::attributes::header::CALLER), who alone gets its outcome. It reaches the
+    /// application from the clients' loopback address.
+    Callers,
 }
 
 impl LogCapability {
@@ -82,6 +85,7 @@ impl LogCapability {
             Self::ConfirmedResyncs | Self::RefusalChecks | Self::Generator5 => 20,
             Self::Pacing | Self::UnhashedIndexes | Self::DefaultQueue | Self::Generator6 => 21,
             Self::BatchedCallNotes | Self::UnhashedComments | Self::Generator7 => 22,
+            Self::Callers => 23,
         }
     }
 

@@ -59,7 +59,7 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 22;
+pub const PROTOCOL_LEVEL: u32 = 23;
 
 /// The lowest protocol level at which settings and configurations are written: that of the previous release, so that an
 /// engine can roll back to it. Logs at lower levels are still read.

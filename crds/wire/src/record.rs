@@ -194,6 +194,11 @@ pub fn restrict_to_level(body: &mut Body, level: u32) {
     {
         *body = Body::Void(reserved_type(kind));
     }
+    if !LogCapability::Callers.is_in(level)
+        && let Body::Command(Command { request: Some(request), .. }) = body
+    {
+        request.headers.retain(|(name, _)| name != header::CALLER);
+    }
 }
 
 fn reserved_type(kind: &str) -> String {
@@ -280,8 +285,8 @@ fn read(value: Option<&Bytes>, record_headers: &[(impl AsRef<str>, Option<Bytes>
         } else if let Some(name) = header.strip_prefix(REQUEST_HEADER_PREFIX) {
             let (name, value) = request_header(name, value.clone().unwrap_or_default())?;
             // Decree sets its own headers at delivery. Drop client-supplied ones so that they cannot be
-            // spoofed.
-            if !name.starts_with(header::RESERVED) {
+            // spoofed. The caller is never delivered, and the proxy stores no client's header of that name.
+            if !name.starts_with(header::RESERVED) || name == header::CALLER {
                 headers.push((name, value));
             }
         } else {

@@ -11,6 +11,6 @@ spec:
       deterministic: {runtime: Python}                  # as --deterministic
       stateCheck: {path: /state}                        # compare the copies' state
     replicate:
-      rules: [{methods: [POST], pathPrefix: /payments}] # as --replicate
+      rules: [{methods: [POST], pathPrefix: /payments}] # other writes are refused
     snapshot: {http: {save: /state, load: /restore}}    # start new copies from that state
     rollout: {strategy: Handover}                       # and new versions too

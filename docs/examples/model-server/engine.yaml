@@ -21,4 +21,5 @@ spec:
     replicate:
       rules:
       - {methods: [POST], pathPrefix: /train, finalStatuses: [429]}
+      passThrough: [{methods: [POST], pathPrefix: /predict}]
     snapshot: {http: {save: /state, load: /restore}}

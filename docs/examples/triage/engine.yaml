@@ -30,7 +30,7 @@ spec:
     receive: {}
     replicate:
       service: {name: model}
-      rules:   # /classify and /embed match no rule, so they are reads
+      rules:   # /classify and /embed are reads, because enrichments name them
       - methods: [POST]
         pathPrefix: /examples
         enrich: [{into: /vector, upstream: model, path: /embed}]

@@ -32,7 +32,6 @@ mod compare;
 mod configuration;
 mod console;
 mod correction;
-mod credentials;
 mod defaults;
 pub(crate) mod deployed;
 mod direct_calls;
@@ -55,6 +54,7 @@ mod process_checks;
 mod program;
 mod progress;
 mod recent_reads;
+mod refusals;
 mod relay;
 pub(crate) mod replay;
 pub(crate) mod resync;
@@ -94,7 +94,7 @@ pub(crate) async fn run(mut options: Options) -> Result<()> {
         .install();
     if !chosen.is_empty() {
         let flags = correction::join(&chosen).unwrap_or_default();
-        console::announce(&format!("using {flags}; to choose for yourself, pass --replicate"));
+        console::announce(&format!("using {flags}; to choose for yourself, pass --replicate or --no-hook"));
     }
     let result = Box::pin(run_with(options, &line)).await;
     console::repeat_findings();

@@ -33,8 +33,8 @@ use crate::controller::cache::quotas::QuotaReport;
 use crate::controller::context::Context;
 use crate::controller::reconciler::{Error, Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
 use crate::kubernetes::workloads::Workloads;
-use crate::model::conditions::Problem;
-use crate::model::{removed_spellings, validate};
+use crate::model::conditions::{Alert, Problem};
+use crate::model::{lent_headers, removed_spellings, validate};
 
 /// Maximum rounds per reconcile. Provisioning takes several: for example, a new topic must be inspected
 /// before its first settings entry is appended.
@@ -104,7 +104,7 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     };
     let synced = lifecycle::sync_finalizer(name, &fetched.object, context).await;
     synced.map_err(|error| Error::Status(format!("engine {name}"), error.into()))?;
-    let outdated_spec = removed_spellings::convert(&mut fetched.object);
+    let outdated_spec = convert_outdated_spec(&mut fetched);
     let mut remediation = remediate::RemediationResult::default();
     let mut quotas = QuotaReport::default();
     let (mut plan, applied, rollouts) = match validate::validate(&fetched.object) {
@@ -136,6 +136,17 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     let outcome = Outcome { plan, rollouts, applied, remediation, quotas, problems, waiting };
     write(name, &fetched, &outcome, context).await?;
     Ok(outcome.next(&fetched, name, context))
+}
+
+/// Makes this copy of a running engine valid if it has settings that only an earlier release accepted, and reports those.
+fn convert_outdated_spec(fetched: &mut Fetched) -> Option<Alert> {
+    let stored = fetched.stored_document().unwrap_or_default();
+    let mut errors = removed_spellings::convert(&mut fetched.object);
+    errors.extend(lent_headers::spare_running(&mut fetched.object, &stored));
+    (!errors.is_empty()).then(|| Alert {
+        reason: "SpecOutdated",
+        message: format!("The engine keeps its behavior for now, but {}.", errors.join("; ")),
+    })
 }
 
 struct Outcome {

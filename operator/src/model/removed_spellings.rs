@@ -46,13 +46,10 @@ pub(super) fn errors(engine: &DecisionEngine) -> Vec<String> {
     errors
 }
 
-/// Replaces the removed spellings in this copy of a stored engine, and reports them. A field that is set has priority.
+/// Replaces the removed spellings in this copy of a stored engine, and returns their [`errors`]. A field that is set has priority.
 #[cfg(feature = "controller")]
-pub(crate) fn convert(engine: &mut DecisionEngine) -> Option<super::conditions::Alert> {
+pub(crate) fn convert(engine: &mut DecisionEngine) -> Vec<String> {
     let errors = errors(engine);
-    if errors.is_empty() {
-        return None;
-    }
     let read_your_writes = annotation(engine);
     if let Some(annotations) = &mut engine.metadata.annotations {
         annotations.remove(READ_YOUR_WRITES);
@@ -69,8 +66,7 @@ pub(crate) fn convert(engine: &mut DecisionEngine) -> Option<super::conditions::
         agent.app.volume_check.get_or_insert(converted);
         agent.app.state_check = None;
     }
-    let message = format!("The engine keeps its behavior for now, but {}.", errors.join("; "));
-    Some(super::conditions::Alert { reason: "SpecOutdated", message })
+    errors
 }
 
 #[cfg(feature = "controller")]
@@ -110,10 +106,10 @@ mod tests {
     /// Checks that `stored` is refused and reported with the `advice`, and that it runs like `replaced`.
     fn assert_converted(mut stored: DecisionEngine, advice: &str, replaced: &DecisionEngine) {
         let refusal = validate(&stored).unwrap_err().message;
-        let alert = convert(&mut stored).unwrap();
-        assert!(refusal.contains(advice) && alert.message.contains(advice), "{refusal}\n{alert:?}");
+        let reported = convert(&mut stored).concat();
+        assert!(refusal.contains(advice) && reported.contains(advice), "{refusal}\n{reported}");
         assert_eq!(rendered(&stored), rendered(replaced));
-        assert_eq!(convert(&mut stored), None);
+        assert!(convert(&mut stored).is_empty());
     }
 
     #[test]

@@ -48,10 +48,16 @@ fn jwt(agent: &Agent) -> Option<Jwt> {
     Some(jwt)
 }
 
-/// `storeHeaders`, `rules[].except` and `rules[].enrich`.
+/// `storeHeaders`, `dropHeaders`, `passThrough`, `rules[].except` and `rules[].enrich`.
 pub(super) fn proxy_settings(replicate: &Replicate) -> CaptureSettings {
     let mut settings = CaptureSettings::default();
     settings.store_headers.clone_from(&replicate.store_headers);
+    settings.drop_headers.clone_from(&replicate.drop_headers);
+    let passing = |source: &agents::PassThrough| {
+        let agents::PassThrough { methods, path_prefix } = source.clone();
+        rule(&agents::Rule { methods, path_prefix, ..Default::default() })
+    };
+    settings.pass_through = replicate.pass_through.iter().map(passing).collect();
     if replicate.rules.iter().any(|rule| !rule.except.is_empty() || !rule.enrich.is_empty()) {
         let extended = |source: &agents::Rule| {
             let mut listed = RuleExceptions::new(rule(source), source.except.iter().map(exception).collect());

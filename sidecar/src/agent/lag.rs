@@ -4,13 +4,16 @@
 //! `maxLag` says so, and those that keep up reply when their replicas reach that note. Only replies make an agent
 //! unready, and there are none in a shared outage.
 //!
-//! On Kafka and Pulsar, an agent that lacks a write appends the same note to find out whether another can serve.
+//! On Kafka and Pulsar, an agent that lacks a write or has diverged appends the same note to find out whether another can
+//! serve.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_wire::heartbeat::{Trouble, reason};
 use tokio::time::Instant;
+
+use crate::protocol::rank::{Rank, Ranked};
 
 /// The shortest interval between an agent's notes.
 pub(crate) const NOTE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +31,8 @@ const MAX_PEERS: usize = 4096;
 pub(crate) struct PeerLag {
     /// By pod, whether its last note said that it keeps up, and when that was read.
     peers: BTreeMap<String, (bool, Instant)>,
+    /// By pod, the rank of an agent that has diverged but can serve, and when that was read.
+    ranks: BTreeMap<String, (Rank, Instant)>,
     /// Since when at least half of the class has kept up.
     outpaced_since: Option<Instant>,
     /// Whether this agent asks although its own lag is within the limit.
@@ -45,18 +50,41 @@ impl PeerLag {
         self.outpaced_since = self.half_keeps_up(now).then_some(since.unwrap_or(now));
     }
 
+    /// Records that another agent has diverged, but can serve.
+    pub(crate) fn observe_rank(&mut self, pod: String, rank: Rank, now: Instant) {
+        self.ranks.retain(|_, (_, read)| now < *read + NOTE_TTL);
+        if self.ranks.len() < MAX_PEERS {
+            self.ranks.insert(pod, (rank, now));
+        }
+    }
+
+    /// Whether an agent that ranks before the `own` one has recently said that it can serve.
+    pub(crate) fn has_substitute(&self, own: Ranked<'_>, now: Instant) -> bool {
+        self.any_keeps_up(now) || self.ranked(now).any(|other| other < own)
+    }
+
+    fn ranked(&self, now: Instant) -> impl Iterator<Item = Ranked<'_>> {
+        let recent = self.ranks.iter().filter(move |(_, (_, read))| now < *read + NOTE_TTL);
+        recent.map(|(pod, (rank, _))| Ranked { rank: *rank, pod })
+    }
+
     pub(crate) fn set_within_limit(&mut self, is_within_limit: bool) {
         self.is_within_limit = is_within_limit;
     }
 
     /// Whether another agent has recently said that it keeps up.
-    pub(crate) fn any_keeps_up(&self, now: Instant) -> bool {
+    fn any_keeps_up(&self, now: Instant) -> bool {
         self.count(true, now) > 0
     }
 
-    /// The interval at which this agent repeats that it lags.
-    pub(crate) fn note_interval(&self, now: Instant) -> Duration {
-        if self.any_keeps_up(now) { NOTE_INTERVAL } else { OUTAGE_NOTE_INTERVAL }
+    /// The interval at which this agent repeats its notes. One that `offers` to serve does so for as long as others ask.
+    pub(crate) fn note_interval(&self, offers: bool, now: Instant) -> Duration {
+        let is_asked = offers && self.count(false, now) > 0;
+        if is_asked || self.any_keeps_up(now) || self.ranked(now).next().is_some() {
+            NOTE_INTERVAL
+        } else {
+            OUTAGE_NOTE_INTERVAL
+        }
     }
 
     /// Why this agent is not ready, if its lag is a reason.
@@ -131,9 +159,9 @@ mod tests {
         let now = Instant::now();
         let mut peers = among(&[true, true], now);
         let later = now + NOTE_TTL;
-        assert_eq!((peers.trouble(later), peers.note_interval(later)), (None, OUTAGE_NOTE_INTERVAL));
+        assert_eq!((peers.trouble(later), peers.note_interval(false, later)), (None, OUTAGE_NOTE_INTERVAL));
         peers.observe("0".into(), true, later);
-        assert_eq!((peers.trouble(later), peers.note_interval(later)), (None, NOTE_INTERVAL));
+        assert_eq!((peers.trouble(later), peers.note_interval(false, later)), (None, NOTE_INTERVAL));
         assert!(peers.trouble(later + SETTLE_TIME).is_some());
     }
 

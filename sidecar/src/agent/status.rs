@@ -70,8 +70,6 @@ pub struct Status {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     without_key: Vec<WithoutKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    unchecked_credentials: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     direct_calls: Vec<DirectCall>,
     #[serde(skip_serializing_if = "SkipFacts::is_empty")]
     skip: SkipFacts,
@@ -251,10 +249,6 @@ pub fn status(agent: &Agent) -> Status {
         without_key: without_key(agent),
         // After the replica, so that the list covers every command up to its position.
         direct_calls: agent.direct_calls(),
-        unchecked_credentials: agent
-            .features()
-            .traffic
-            .unchecked_credentials(&agent.features().capture_settings()),
     }
 }
 

@@ -1,11 +1,10 @@
-//! What the proxy has learned from clients' requests: writes that no rule matches, requests that were denied without
-//! their credentials, and values that were enriched with a default.
+//! What the proxy has learned from clients' requests: writes that it refused, requests that were denied without their
+//! credentials, and values that were enriched with a default.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::document::Rule;
 use decree_wire::document::capture::CaptureSettings;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::shown::truncate;
@@ -16,7 +15,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-/// How long a warning lasts after the latest unreplicated write, or after the first denied request.
+/// How long a warning lasts after the latest refused write, or after the first denied request.
 const WARNING_TTL: Duration = Duration::from_secs(3600);
 /// The shortest interval between log lines about `defaultJson`.
 const DEFAULT_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,8 +27,6 @@ pub(crate) struct Traffic {
     denial: Mutex<Option<Denial>>,
     /// Why the latest write's token could not be verified with any key, and when that was.
     token_keys: Mutex<Option<(Trouble, Instant)>>,
-    /// The names of credential headers that nothing has checked. Without `authorize`, there are at most two.
-    unchecked: Mutex<BTreeSet<String>>,
     defaults: Family<[(&'static str, String); 1], Counter>,
     default_logged: Mutex<Option<Instant>>,
 }
@@ -39,7 +36,8 @@ struct Warning {
     /// Names the first write, so that the engine's condition does not change with every further one.
     trouble: Trouble,
     latest: Instant,
-    rules: Vec<Rule>,
+    /// Each new configuration has another allocation.
+    settings: Arc<CaptureSettings>,
 }
 
 /// The first request that the application denied after its credentials were dropped. Later ones are not reported,
@@ -52,20 +50,17 @@ struct Denial {
 }
 
 impl Traffic {
-    /// Records a successful write that matched none of `rules`.
-    pub(crate) fn unreplicated_write(&self, method: &Method, path: &str, rules: &[Rule]) {
+    pub(crate) fn count_unmatched_write(&self) {
         self.unreplicated.inc();
-        let mut warning = self.warning(rules);
+    }
+
+    /// Records a write that the configuration with these `settings` does not cover.
+    pub(crate) fn refused_write(&self, message: &str, settings: Arc<CaptureSettings>) {
+        let mut warning = self.warning(&settings);
         let warning = warning.get_or_insert_with(|| {
-            let message = format!(
-                "{method} {} succeeded but matches no replication rule, so it changed only one pod. If such requests \
-                 change state, add a rule to agents[].replicate.rules, restart the pods one at a time, and send \
-                 the requests again.",
-                truncate(path)
-            );
             tracing::warn!("{message}");
-            let trouble = Trouble { reason: reason::UNREPLICATED_WRITES.into(), message };
-            Warning { trouble, latest: Instant::now(), rules: rules.to_vec() }
+            let trouble = Trouble { reason: reason::WRITES_REFUSED.into(), message: message.into() };
+            Warning { trouble, latest: Instant::now(), settings }
         });
         warning.latest = Instant::now();
     }
@@ -80,15 +75,17 @@ impl Traffic {
         }
     }
 
-    /// The warning about unreplicated writes, given the current rules.
-    pub(crate) fn trouble(&self, rules: &[Rule]) -> Option<Trouble> {
-        self.warning(rules).as_ref().map(|warning| warning.trouble.clone())
+    /// The warning about refused writes, given the current settings.
+    pub(crate) fn trouble(&self, settings: &Arc<CaptureSettings>) -> Option<Trouble> {
+        self.warning(settings).as_ref().map(|warning| warning.trouble.clone())
     }
 
-    /// Locks the warning, and drops it if it has expired or the rules have changed.
-    fn warning(&self, rules: &[Rule]) -> MutexGuard<'_, Option<Warning>> {
+    /// Locks the warning, and drops it if it has expired or the configuration has changed.
+    fn warning(&self, settings: &Arc<CaptureSettings>) -> MutexGuard<'_, Option<Warning>> {
         let mut warning = self.warning.lock();
-        warning.take_if(|warning| warning.rules != rules || warning.latest.elapsed() >= WARNING_TTL);
+        warning.take_if(|warning| {
+            !Arc::ptr_eq(&warning.settings, settings) || warning.latest.elapsed() >= WARNING_TTL
+        });
         warning
     }
 
@@ -103,9 +100,8 @@ impl Traffic {
     ) {
         self.denial(settings).get_or_insert_with(|| {
             let names = dropped.join(", ");
-            let redirect = if status.is_redirection() { ", a redirect to the login" } else { "" };
             let message = format!(
-                "{method} {} got status {}{redirect}, and the application did not receive its credentials ({names}). \
+                "{method} {} got status {}, and the application did not receive its credentials ({names}). \
                  If the application checks them itself, set agents[].replicate.storeHeaders: [{names}]. The log \
                  then holds these credentials.",
                 truncate(path),
@@ -136,19 +132,6 @@ impl Traffic {
         (time.elapsed() < WARNING_TTL).then_some(trouble)
     }
 
-    /// Records that neither the sidecar nor the application has checked the `dropped` headers of a command.
-    ///
-    /// That is no warning, because the application may not need them. But it may also have denied the command with
-    /// status 200, as GraphQL servers do.
-    pub(crate) fn record_unchecked(&self, dropped: Vec<String>) {
-        self.unchecked.lock().extend(dropped);
-    }
-
-    /// Those of the recorded headers that the current settings do not store.
-    pub(crate) fn unchecked_credentials(&self, settings: &CaptureSettings) -> Vec<String> {
-        self.unchecked.lock().iter().filter(|name| !settings.stores(name)).cloned().collect()
-    }
-
     /// Locks the denial, and forgets it if one of its headers is now stored.
     fn denial(&self, settings: &CaptureSettings) -> MutexGuard<'_, Option<Denial>> {
         let mut denial = self.denial.lock();
@@ -159,7 +142,7 @@ impl Traffic {
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {
         let help = "Enriched values for which defaultJson replaced an upstream's response";
         registry.register("decree_enrich_defaults", help, self.defaults.clone());
-        let help = "Successful PUT, PATCH and DELETE requests that matched no replication rule";
+        let help = "Writes that were refused because they matched no replication rule";
         registry.register("decree_unreplicated_writes", help, self.unreplicated.clone());
     }
 }
@@ -169,18 +152,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_warning_names_the_first_write_until_it_expires_or_the_rules_change() {
+    async fn the_warning_names_the_first_write_until_it_expires_or_the_configuration_changes() {
         let traffic = Traffic::default();
-        let rules = [Rule { methods: vec!["PUT".into()], path_prefix: "/v1/".into() }];
-        traffic.unreplicated_write(&Method::PUT, "/v2/a", &rules);
+        let settings = Arc::new(CaptureSettings::default());
+        traffic.refused_write("first", settings.clone());
         tokio::time::advance(WARNING_TTL / 2).await;
-        traffic.unreplicated_write(&Method::DELETE, "/v2/b", &rules);
+        traffic.refused_write("second", settings.clone());
         tokio::time::advance(WARNING_TTL / 2).await;
-        assert!(traffic.trouble(&rules).unwrap().message.starts_with("PUT /v2/a succeeded"));
+        assert_eq!(traffic.trouble(&settings).unwrap().message, "first");
         tokio::time::advance(WARNING_TTL / 2).await;
-        assert_eq!(traffic.trouble(&rules), None);
-        traffic.unreplicated_write(&Method::PUT, "/v2/a", &rules);
-        assert_eq!((traffic.trouble(&[]), traffic.unreplicated.get()), (None, 3));
+        assert_eq!(traffic.trouble(&settings), None);
+        traffic.refused_write("third", settings);
+        assert_eq!(traffic.trouble(&Arc::default()), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! Decides whether a Raft member leaves its Service because it completes no writes. No I/O.
 //!
 //! A member cannot tell its own fault from an outage of the group. It therefore leaves only while it has a *substitute*:
-//! an agent of its class that is ready, lacks no write and passes the commit check. Such an agent has no reason to leave
-//! itself, so the class keeps a ready pod.
+//! an agent of its class that is ready, lacks no write and passes the commit check. Such an agent leaves only for a better
+//! one, so the class keeps a ready pod.
 
 use decree_wire::heartbeat::Trouble;
 

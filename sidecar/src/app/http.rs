@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome, request_summary};
+use crate::app::loopback::Origin;
 use crate::hook::Installed;
 use crate::util::buffer::{BufferPool, BufferedBytes};
 
@@ -73,6 +74,8 @@ struct Shared {
     /// The application closes connections after a response without announcing it, so keep-alive is off. Stays
     /// set across application restarts.
     closes_after_response: AtomicBool,
+    /// The last command was a client's. A connection is opened before the next one is known.
+    was_client: AtomicBool,
     tls: TlsDetector,
     hook: HookClient,
     /// Without one, a response is read for as long as it lasts, and an aborted one is an error.
@@ -86,6 +89,7 @@ impl HttpApp {
             rotation: Mutex::new(Rotation::new(settings)),
             siblings: Siblings::default(),
             closes_after_response: AtomicBool::new(false),
+            was_client: AtomicBool::new(false),
             tls: TlsDetector::default(),
             hook: HookClient::default(),
             arbiter: OnceLock::new(),
@@ -182,6 +186,14 @@ impl HttpApp {
             true => self.shared.rotation.lock().select(&mut self.credentials.lock()),
             false => self.settings(),
         };
+        let is_client = delivery.is_some_and(|delivery| request_summary::caller(delivery.command).is_some());
+        let origin = Origin::new(is_client);
+        if connection.origin != origin {
+            self.shared.was_client.store(is_client, Ordering::Relaxed);
+            let reopened = Box::pin(connection.reopen(settings.port, origin)).await;
+            connection =
+                reopened.ok_or_else(|| DeliveryError::NotConnected("the application closed it".into()))?;
+        }
         let Some(request) = build(&settings) else {
             return Err(DeliveryError::NotConnected(
                 "the command cannot be encoded as an HTTP request".into(),
@@ -202,7 +214,9 @@ impl HttpApp {
                 // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
                 // worker takes longer to drop the connection.
                 let closed_immediately = !is_new && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
-                if closed_immediately && Box::pin(Connection::open(settings.port)).await.is_ok() {
+                if closed_immediately
+                    && Box::pin(Connection::open(settings.port, Origin::Sidecar)).await.is_ok()
+                {
                     self.shared.closes_after_response.store(true, Ordering::Relaxed);
                 }
                 return Err(DeliveryError::Lost(detail));
@@ -335,7 +349,9 @@ impl HttpApp {
             true => self.shared.siblings.share_check(check).await?,
             false => check.await?,
         };
-        let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error));
+        let origin = Origin::new(self.shared.was_client.load(Ordering::Relaxed));
+        let connection =
+            Connection::open(port, origin).await.map_err(|error| health::connect_error(port, &error));
         Ok((connection.inspect_err(|error| self.shared.hook.observe(error))?, connected))
     }
 }

@@ -4,6 +4,7 @@
 //! these headers, and the digest does not cover them. An outcome that an older sidecar recorded has none.
 
 use bytes::Bytes;
+use decree_wire::attributes::header::CALLER;
 use decree_wire::command::Command;
 use sha2::{Digest, Sha256};
 
@@ -16,7 +17,7 @@ const CREDENTIALS: &str = "decree-request-credentials";
 
 /// Whether a header of an outcome is part of the summary.
 pub(crate) fn is_summary(header: &str) -> bool {
-    [MULTIPART_TYPE, CREDENTIALS].contains(&header)
+    [MULTIPART_TYPE, CREDENTIALS, CALLER].contains(&header)
 }
 
 /// Adds the summary of `command` to its outcome.
@@ -24,11 +25,25 @@ pub(crate) fn record(command: &Command, outcome: &mut Outcome) {
     if let Some(content_type) = multipart_type(command) {
         outcome.headers.insert(0, (MULTIPART_TYPE.to_owned(), content_type.to_owned().into()));
     }
+    if let Some(caller) = caller(command) {
+        // A copy, because the command's bytes may share a large buffer.
+        outcome.headers.insert(0, (CALLER.to_owned(), Bytes::copy_from_slice(caller)));
+    }
     if find(outcome, "set-cookie").is_some()
         && let Some(hash) = credentials_hash(command)
     {
         outcome.headers.insert(0, (CREDENTIALS.to_owned(), hash));
     }
+}
+
+/// The hash that stands for the command's client, if it has one.
+pub(crate) fn caller(command: &Command) -> Option<&Bytes> {
+    command.request.as_ref()?.caller()
+}
+
+/// The [`caller`] of the command that had this outcome.
+pub(crate) fn recorded_caller(outcome: &Outcome) -> Option<&Bytes> {
+    find(outcome, CALLER)
 }
 
 /// The command's content type, if it is multipart.

@@ -23,6 +23,11 @@ impl ApiAccess {
         Self { token_hash, commands: is_listed(&api.commands), decisions: is_listed(&api.decisions) }
     }
 
+    /// A secret that the engine's pods share, and that is not in the log.
+    pub(crate) fn secret(&self) -> Option<[u8; 32]> {
+        self.token_hash
+    }
+
     /// Whether a request with this path and `Authorization` header may proceed. A route that is not named here needs
     /// the token.
     pub(crate) fn allows(&self, path: &str, authorization: Option<&str>) -> bool {

@@ -116,7 +116,7 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
         true => (name.to_owned(), String::from_utf8_lossy(value).into_owned()),
         false => (name.to_owned(), mask::MASKED.to_owned()),
     };
-    let headers = request.into_iter().flat_map(|request| &request.headers);
+    let headers = request.into_iter().flat_map(|request| request.client_headers());
     let attributes = (command.extensions.iter().map(|(name, value)| (name.as_str(), value)))
         .filter(|(attribute, _)| ![name::ENTROPY, name::ENRICHED, name::PROPOSER].contains(attribute))
         .chain(command.time.iter().map(|time| (name::TIME, time)));

@@ -55,6 +55,17 @@ pub enum Error {
         /// The position of the other command.
         of: Position,
     },
+    /// An identical command with this identity came from another client.
+    #[error(
+        "a command with id {id:?} was applied at position {of} for a client with other credentials, which alone gets \
+         its response; if this is a retry, do not send it under another id; another client's command needs its own id"
+    )]
+    OtherCaller {
+        /// The command's id.
+        id: String,
+        /// The position of the other command.
+        of: Position,
+    },
     /// The command was applied, but its outcome was evicted, too large to retain, or aborted by the application.
     #[error(
         "the command was applied at position {of}, but its outcome was not retained or the application aborted \

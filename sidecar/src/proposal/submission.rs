@@ -10,6 +10,7 @@
 
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use decree_wire::command::{Command, Identity};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
@@ -22,6 +23,7 @@ use super::pending::PendingKey;
 use super::queue::Ticket;
 use super::retry::Retry;
 use super::{MAX_PAYLOAD, ProposalResponse, Proposer, Proxied, Wait, generate_id, spans};
+use crate::app::request_summary;
 use crate::telemetry::metrics::ProposalResult;
 use crate::telemetry::trace::Span;
 
@@ -79,6 +81,7 @@ impl Proposer {
         let started = Instant::now();
         let mut span = spans::start(&self.tracing, &mut command);
         let retry = Retry::of(&command);
+        let caller = proxied.caller.take();
         let mut submission = Submission {
             proposer: self,
             span: span.as_ref(),
@@ -108,7 +111,8 @@ impl Proposer {
             ticket.finish(result.as_ref().err());
         }
         if let Some(retry) = retry {
-            result = self.resolve_retry(&retry, result).await;
+            result =
+                self.resolve_retry(&retry, result).await.and_then(|response| require_owner(response, caller));
         }
         let result = result.and_then(require_body);
         if let Ok(ProposalResponse { position, outcome: Some(_), .. }) = &result {
@@ -192,6 +196,15 @@ impl Submission<'_> {
     }
 }
 
+/// Withholds the outcome of another caller's command. The application does not see a retry, so it cannot check its client.
+fn require_owner(response: ProposalResponse, caller: Option<Bytes>) -> Result<ProposalResponse, Error> {
+    let owner = response.outcome.as_ref().and_then(request_summary::recorded_caller);
+    if owner.is_some_and(|owner| Some(owner) != caller.as_ref()) {
+        return Err(Error::OtherCaller { id: response.id, of: response.position });
+    }
+    Ok(response)
+}
+
 /// Turns an outcome whose body was too large to retain into [`Error::Gone`]. The same goes for the retry of an aborted
 /// response, because clients retry for as long as they get those.
 fn require_body(response: ProposalResponse) -> Result<ProposalResponse, Error> {
@@ -217,6 +230,7 @@ fn metric_result(result: &Result<ProposalResponse, Error>) -> ProposalResult {
         Err(
             Error::TooLarge(_)
             | Error::Reused { .. }
+            | Error::OtherCaller { .. }
             | Error::Gone { .. }
             | Error::Void { .. }
             | Error::Skipped { .. },

@@ -3,10 +3,11 @@
 //! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
 //! it, so notes need no change of the log's protocol level and do not prevent a rollback.
 //!
-//! Notes have ten versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
+//! Notes have eleven versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
-//! `snapshotWanted`, `limiterLost` and a comparison's `check`, and 10 `callBatch`. A sidecar ignores a note that it does
-//! not know. None may ignore a `callBatch`, so that is appended only once the log has
+//! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, and 11 `serves`.
+//! A sidecar ignores a note that it does not know.
+//! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
 
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use decree_wire::resync::Resync;
 use serde::{Deserialize, Serialize};
 
 use super::pacing;
+use super::rank::Rank;
 use super::vote::CheckContext;
 use crate::log::NewEntry;
 
@@ -47,6 +49,8 @@ pub(crate) enum Content {
     Behind {},
     /// Whether the agent's lag is within `maxLag`. Agents that keep up say so only in reply to one that does not.
     KeepsUp(bool),
+    /// The agent differs from another, but can take the traffic of those that rank below it.
+    Serves(Rank),
     /// The snapshot with this manifest failed its check when it was restored.
     SnapshotRejected {
         manifest: String,
@@ -560,6 +564,7 @@ mod tests {
                 r#""pacing":{"activity":"check","seconds":35}"#,
             ),
             (Content::KeepsUp(false), r#""keepsUp":false"#),
+            (Content::Serves(Rank::Tied), r#""serves":"tied""#),
         ] {
             let note = Note { agent: "a-0".into(), class: "a".into(), content };
             let text = format!(r#"a-0 {{"class":"a",{json}}}"#);

@@ -32,6 +32,8 @@ pub(crate) struct Options {
     pub(crate) restore_before: Option<Position>,
     /// The class has `startAt: Now`, so an empty replica starts at the settings entry that adds it.
     pub(crate) starts_now: bool,
+    /// Nothing says where the application keeps its state, so a restarted one may not be empty.
+    pub(crate) is_state_undeclared: bool,
     /// Follows the class's `concurrency`, and limits the overlap to what the sidecar's resources allow.
     pub(crate) scale: Scale,
     /// Holds the outcomes that are read from the journal. While it is short of space, fewer commands overlap.

@@ -46,6 +46,13 @@ pub(super) fn state_unknown(why: &str, next: Option<CallsFor>) -> Trouble {
     trouble(APPLICATION_STATE_UNKNOWN, message)
 }
 
+pub(super) fn state_undeclared() -> Trouble {
+    let message = "The application has restarted, and may have kept its state in files, so a replay could apply each command \
+                   twice. If its state is only in memory, restart the sidecar with --state-in-memory. Otherwise name its \
+                   directory with --volume. See docs/how-to/standalone.md.";
+    trouble(APPLICATION_STATE_UNKNOWN, message.to_owned())
+}
+
 /// The log is being replayed into a new application instance.
 pub(super) fn rebuilding(rebuild: &Rebuild) -> Trouble {
     let Rebuild { target, position, remaining_ms } = rebuild;

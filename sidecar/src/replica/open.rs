@@ -68,7 +68,7 @@ impl Replica {
         journal.read_into(wiring.options.buffers.clone());
         let (state, writers) = ReplicaState::new(journal, detector, config.skips.clone());
         let has_volume = wiring.snapshots.as_ref().is_some_and(|access| access.volume.is_some());
-        let keeps_files = has_volume || config.restart == Restart::Pod;
+        let keeps_files = has_volume || config.restart == Restart::Pod || wiring.options.is_state_undeclared;
         writers.dispatcher.lock().recorded = recorded_state(&recovered, keeps_files);
         writers.log_observer.lock().scale = wiring.options.scale.clone();
         let mut features = wiring.observers;

@@ -1,5 +1,5 @@
 //! Appends and reads the notes through which the agents of a class compare their lag. There are none while every agent
-//! keeps up and has every write.
+//! keeps up, has every write and agrees with the others.
 
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use crate::agent::{Agent, Engine};
 use crate::log::Error;
 use crate::log::follower::Follower;
 use crate::protocol::note::{Content, Note};
+use crate::protocol::rank::Rank;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -60,7 +61,7 @@ impl LagCheck<'_> {
 
     /// A Raft member asks over the peer port instead, because the fault can last for days and its log has little room.
     fn needs_substitute(&self) -> bool {
-        self.agent.member().is_none() && self.agent.missing_write().is_some() && self.agent.is_applying()
+        self.agent.member().is_none() && self.agent.needs_substitute()
     }
 
     async fn until_recovered(&self) {
@@ -78,14 +79,15 @@ impl LagCheck<'_> {
     /// those notes, so this has its own reader.
     async fn report_lag(&self) -> Result<(), Error> {
         let mut appended = Instant::now();
-        let position = self.append(false).await?;
+        let position = self.ask().await?;
         let mut follower = Follower::new(position);
         loop {
             self.read(&mut follower).await?;
-            let interval = self.agent.features().peer_lag.lock().note_interval(Instant::now());
+            let offers = self.offer().is_some();
+            let interval = self.agent.features().peer_lag.lock().note_interval(offers, Instant::now());
             if appended.elapsed() >= interval {
                 appended = Instant::now();
-                self.append(false).await?;
+                self.ask().await?;
             }
             // The reader of a busy log may never have to wait.
             tokio::task::yield_now().await;
@@ -94,11 +96,13 @@ impl LagCheck<'_> {
 
     async fn read(&self, follower: &mut Follower) -> Result<(), Error> {
         let batch = follower.next(&*self.engine.log, POLL_INTERVAL).await?;
-        for note in batch.entries.iter().filter_map(|stored| Note::read(&stored.entry.body, self.class)) {
-            if let Content::KeepsUp(keeps_up) = note.content
-                && note.agent != self.agent.pod().name
-            {
-                self.agent.features().peer_lag.lock().observe(note.agent, keeps_up, Instant::now());
+        let notes = batch.entries.iter().filter_map(|stored| Note::read(&stored.entry.body, self.class));
+        for Note { agent, content, .. } in notes.filter(|note| note.agent != self.agent.pod().name) {
+            let mut peers = self.agent.features().peer_lag.lock();
+            match content {
+                Content::KeepsUp(keeps_up) => peers.observe(agent, keeps_up, Instant::now()),
+                Content::Serves(rank) => peers.observe_rank(agent, rank, Instant::now()),
+                _ => {}
             }
         }
         Ok(())
@@ -108,9 +112,10 @@ impl LagCheck<'_> {
     async fn reply(&self) -> Result<(), Error> {
         if let Some(passed) = self.engine.replica.pace().lag_note_passed()
             && self.lag().is_some_and(|(lag, keeps_up)| keeps_up && owes_reply(passed.elapsed(), lag))
-            && self.agent.can_substitute()
+            && let Some(rank) = self.offer()
         {
-            self.append(true).await?;
+            self.append(if rank == Rank::Sound { Content::KeepsUp(true) } else { Content::Serves(rank) })
+                .await?;
             sleep(NOTE_INTERVAL).await;
         } else {
             sleep(POLL_INTERVAL).await;
@@ -118,10 +123,24 @@ impl LagCheck<'_> {
         Ok(())
     }
 
-    async fn append(&self, keeps_up: bool) -> Result<Position, Error> {
+    /// The rank with which this agent can take another's traffic, if it can.
+    fn offer(&self) -> Option<Rank> {
+        (!self.is_lagging() && self.agent.can_substitute()).then(|| self.agent.ranked().rank)
+    }
+
+    /// Asks whether another agent can serve, and tells the others that ask if this one can.
+    async fn ask(&self) -> Result<Position, Error> {
+        let position = self.append(Content::KeepsUp(false)).await?;
+        if let Some(rank) = self.offer() {
+            self.append(Content::Serves(rank)).await?;
+        }
+        Ok(position)
+    }
+
+    async fn append(&self, content: Content) -> Result<Position, Error> {
         let agent = self.agent.pod().name.clone();
         let class = self.class.to_owned();
-        let entry = Note { agent, class, content: Content::KeepsUp(keeps_up) }.entry();
+        let entry = Note { agent, class, content }.entry();
         self.engine.log.append(&entry).await
     }
 }

@@ -76,7 +76,8 @@ struct Readiness {
 }
 
 async fn readyz(State(agent): State<Agent>) -> Response {
-    let reasons = agent.unready();
+    let mut reasons = agent.unready();
+    reasons.extend(agent.withdrawn());
     let ready = reasons.is_empty();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(Readiness { ready, reasons })).into_response()

@@ -38,6 +38,9 @@ struct Members {
     reason: Option<String>,
     #[serde(skip)]
     retry_after: Option<u32>,
+    /// The SDKs of model providers retry a 409 unless a header forbids it.
+    #[serde(skip)]
+    forbids_retry: bool,
 }
 
 fn number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result<S::Ok, S::Error> {
@@ -62,6 +65,7 @@ impl Problem {
             position: None,
             reason: None,
             retry_after: None,
+            forbids_retry: false,
         }))
     }
 
@@ -132,6 +136,9 @@ impl IntoResponse for Problem {
         if let Some(seconds) = members.retry_after {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
+        if members.forbids_retry {
+            headers.insert("x-should-retry", HeaderValue::from_static("false"));
+        }
         if let Some(position) = members.position {
             headers.insert(names::POSITION, HeaderValue::from(position.0));
         }
@@ -166,6 +173,12 @@ impl From<proposal::Error> for Problem {
             E::Reused { id, of } => {
                 Self::new(StatusCode::CONFLICT, "id-reused", "another command has this id", detail)
                     .with_command(Some(id), Some(of))
+            }
+            E::OtherCaller { id, of } => {
+                let title = "the command was applied for another caller";
+                let mut problem = Self::new(StatusCode::CONFLICT, "other-caller", title, detail);
+                problem.0.forbids_retry = true;
+                problem.with_command(Some(id), Some(of))
             }
             E::Gone { id, of } => {
                 Self::new(StatusCode::GONE, "outcome-gone", "the outcome is no longer available", detail)

@@ -1,5 +1,5 @@
-//! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log, unless it exempts them. All
-//! others are forwarded directly to the application. A retired agent forwards both kinds to an active one.
+//! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log, unless it exempts them. Other
+//! writes are refused, and reads are forwarded directly to the application. A retired agent forwards both kinds to an active one.
 
 use std::sync::Arc;
 
@@ -26,10 +26,11 @@ use crate::server::prefer;
 use crate::server::problem::Problem;
 
 mod authorize;
+mod caller;
 mod capture;
+mod cookies;
 mod cors;
 mod credentials;
-mod denial;
 mod enrichments;
 mod exceptions;
 mod forward;
@@ -40,6 +41,7 @@ mod last_write;
 mod order;
 mod pool;
 mod reads;
+mod refusal;
 mod relay;
 mod relayed;
 mod rules;
@@ -151,6 +153,10 @@ impl Proxy {
         if let Some(conflict) = self.agent.member().and_then(|member| member.conflict()) {
             return Err(Problem::from_trouble(&conflict));
         }
+        // Open connections outlive the removal of the pod's endpoint.
+        if let Some(trouble) = self.agent.withdrawn() {
+            return Err(Problem::from_trouble(&trouble));
+        }
         if let Some(header) = request.headers_mut().remove(relayed::HEADER) {
             Box::pin(relayed::admit(&self.agent, header, &mut request)).await?;
         }
@@ -201,9 +207,22 @@ impl Proxy {
         let method = request.method();
         let uri = request.uri();
         let headers = request.headers();
-        let matches = rules::matches(rules, method, uri, headers);
+        // Most requests are reads, which need none of these settings.
+        let capture = (!method.is_safe() || rules::overrides_method(uri, headers))
+            .then(|| self.agent.features().capture_settings());
+        let passing =
+            capture.as_ref().and_then(|capture| rules::passing(&capture.pass_through, method, uri, headers));
+        let is_specific =
+            |rule: &&Rule| passing.is_none_or(|passing| rule.path_prefix.len() >= passing.path_prefix.len());
+        let matches = rules::matches(rules.iter().filter(is_specific), method, uri, headers);
         let is_form =
             class.proxy.order_forms != Some(false) && rules::matches_as_form(rules, method, uri, headers);
+        let unmatched = match &capture {
+            Some(capture) if !matches && !is_form && passing.is_none() => {
+                rules::unmatched_write(rules, &capture.enrichment_paths, method, uri, headers)
+            }
+            _ => None,
+        };
         if matches || is_form {
             let (parts, body) = request.into_parts();
             // A form's body could override its method, so it is never exempt.
@@ -225,11 +244,15 @@ impl Proxy {
                 "it is the class's snapshot.http.load endpoint, and the request would change only one replica",
             ));
         }
-        self.forward_request(request, reads, (!matches).then_some(rules)).await
+        if let Some(method) = unmatched {
+            return Err(refusal::without_rule(&self.agent, &method, request.uri()));
+        }
+        self.forward_request(request, reads).await
     }
 
     fn is_in_service(&self) -> bool {
         self.agent.phase() == Phase::Running
+            && self.agent.withdrawn().is_none()
             && self.agent.engine().is_some_and(|engine| require_serving(&engine).is_ok())
     }
 
@@ -271,13 +294,7 @@ impl Proxy {
         matches!(source, Some(Source::Http { load, .. }) if rules::may_reach(load, request.uri()))
     }
 
-    /// `missed_rules` are the class's rules if the request matches none of them, and `None` if it is exempt.
-    async fn forward_request(
-        &self,
-        request: Request,
-        reads: Reads,
-        missed_rules: Option<&[Rule]>,
-    ) -> Result<Response, Problem> {
+    async fn forward_request(&self, request: Request, reads: Reads) -> Result<Response, Problem> {
         let (mut parts, body) = request.into_parts();
         let reads = reads::read_mode(&parts.headers, reads)?;
         let engine = self.agent.require_engine()?;
@@ -311,8 +328,6 @@ impl Proxy {
             return Ok(response);
         }
         let to = to?;
-        let is_write = matches!(parts.method, Method::PUT | Method::PATCH | Method::DELETE);
-        let write = is_write.then(|| (parts.method.clone(), parts.uri.clone()));
         let pending_request = engine.replica.track_pass_through();
         let mut response = match self.forward.send(&to, parts, body).await {
             Ok(response) => response,
@@ -331,11 +346,6 @@ impl Proxy {
         }
         // A body may never end, and would keep commands from overlapping.
         drop(prefix);
-        if let Some(((method, uri), rules)) = write.zip(missed_rules)
-            && response.status().is_success()
-        {
-            self.agent.features().traffic.unreplicated_write(&method, uri.path(), rules);
-        }
         // The connection was not verified, or the instance's state has come into doubt since.
         if !to.instance.as_ref().is_some_and(|instance| engine.replica.is_recorded_instance(instance)) {
             engine.replica.responder_known().map_err(|trouble| Problem::from_trouble(&trouble))?;

@@ -36,7 +36,7 @@ fn replicating(
         adjust(document);
     });
     let listed = |(prefix, enrich): &(&str, Value)| json!({"methods": ["POST"], "pathPrefix": prefix, "enrich": enrich});
-    let proxies = json!({"a": {"rules": rules.iter().map(listed).collect::<Vec<_>>()}});
+    let proxies = json!({"a": {"rules": rules.iter().map(listed).collect::<Vec<_>>(), "dropHeaders": ["authorization", "cookie"], "storeHeaders": ["x-api-key"]}});
     members.extend("proxies", proxies);
     members.running()
 }

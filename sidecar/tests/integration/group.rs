@@ -187,3 +187,25 @@ fn a_gigabyte_of_garbage_on_the_peer_port_uses_little_memory_and_is_counted() {
     until("the rejection is counted", || member.metrics().contains("reason=\"handshake\""));
     member.commit("still", "here");
 }
+
+#[test]
+fn a_restarted_application_gets_no_replay_until_its_state_is_declared_to_be_in_memory() {
+    let mut members = Members::new(1);
+    members.all[0].environment = vec![("DECREE_STATE_IN_MEMORY", "false".into())];
+    let mut members = members.running();
+    members.all[0].commit("a", "1");
+    members.until_applied(&["1"]);
+    let member = &mut members.all[0];
+    member.restart_application();
+    until("the advice", || {
+        let advice = member.trouble("ApplicationStateUnknown").unwrap_or_default();
+        advice.contains("--state-in-memory") && advice.contains("--volume")
+    });
+    assert!(!member.is_ready() && member.application.received().is_empty());
+
+    member.terminate();
+    member.environment.clear();
+    member.start();
+    members.until_applied(&["1"]);
+    members.until_ready();
+}

@@ -8,3 +8,4 @@ mod fixture;
 mod jwt;
 mod last_write;
 mod streaming;
+mod unmatched;

@@ -16,6 +16,7 @@ mod retention;
 mod store_app;
 mod streams;
 mod uploads;
+mod withdrawal;
 
 use std::sync::atomic::Ordering::SeqCst;
 

@@ -196,6 +196,7 @@ impl Running {
         let unused = ([127, 0, 0, 1], 0).into();
         let locations = Locations {
             volume: None,
+            state_in_memory: false,
             state_limit: None,
             disk_limit: None,
             proxy_threads: None,

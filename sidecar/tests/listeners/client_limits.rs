@@ -61,7 +61,7 @@ async fn a_stalled_request_body_times_out() {
     let router = axum::Router::new().fallback(|body: String| async move { body });
     let port = serve_application(router).await;
     let agent = start_with_limits(replicating(Reads::Local), port, limits(64)).await;
-    for (line, status) in [("PUT /v1/x", "400 Bad Request"), ("PUT /other", "408 Request Timeout")] {
+    for (line, status) in [("PUT /v1/x", "400 Bad Request"), ("GET /other", "408 Request Timeout")] {
         let half = format!("{line} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 9\r\n\r\nx");
         let response = exchange(&agent.replicate, half.as_bytes()).await;
         assert_eq!(response.lines().next(), Some(format!("HTTP/1.1 {status}").as_str()), "{response}");

@@ -98,7 +98,7 @@ async fn a_client_cannot_pass_a_forwarded_request_off_as_a_delivery() {
     let forged =
         ["decree-time", "Decree_Time", "decree.seed", "decree-position", "decree-hook", "decree_hook"];
     let headers: Vec<_> = forged.into_iter().chain(["decrees"]).map(|name| (name, "1")).collect();
-    let response = request(&agent, "POST", "/other", &headers, "").await;
+    let response = request(&agent, "GET", "/other", &headers, "").await;
     let names = response.text().rsplit(' ').next().unwrap().split(',');
     assert_eq!(names.filter(|name| name.starts_with("decree")).collect::<Vec<_>>(), ["decrees"]);
 }
@@ -118,8 +118,8 @@ async fn other_requests_are_forwarded_without_hop_by_hop_headers() {
         let names = get.text().rsplit(' ').next().unwrap();
         assert_eq!(names.split(',').any(|n| n == name), passes, "{name} in {names}");
     }
-    let body = request(&agent, "POST", "/other", &[], "hello").await;
-    assert!(body.text().starts_with("POST /other hello"), "{}", body.text());
+    let body = request(&agent, "QUERY", "/other", &[], "hello").await;
+    assert!(body.text().starts_with("QUERY /other hello"), "{}", body.text());
     let mut search = raw::connect(&agent.replicate).await;
     let chunked =
         "GET /search HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n";
@@ -395,15 +395,15 @@ async fn a_changed_rule_applies_to_later_requests_without_a_rebuild() {
     let (port, received) = application().await;
     let agent = start(replicating(Reads::Local), port).await;
     let ordered = request(&agent, "PUT", "/v1/data", &[], "5").await;
-    let passed = request(&agent, "PUT", "/v2/data", &[], "6").await;
-    assert_eq!((ordered.header("decree-position"), passed.header("decree-position")), (Some("1"), None));
+    let refused = request(&agent, "PUT", "/v2/data", &[], "6").await;
+    assert_eq!((ordered.header("decree-position"), refused.status.as_u16()), (Some("1"), 400));
 
     let rule = Rule { methods: vec!["PUT".into()], path_prefix: "/v2/".into() };
     agent.set_class(Mode::Replicate { rules: vec![rule], reads: Reads::Local }, port).await;
-    let passed = request(&agent, "PUT", "/v1/data", &[], "7").await;
+    let refused = request(&agent, "PUT", "/v1/data", &[], "7").await;
     let ordered = request(&agent, "PUT", "/v2/data", &[], "8").await;
-    assert_eq!((ordered.header("decree-position"), passed.header("decree-position")), (Some("2"), None));
-    assert_eq!(received.lock().len(), 2, "only the unmatched requests were forwarded");
+    assert_eq!((ordered.header("decree-position"), refused.status.as_u16()), (Some("2"), 400));
+    assert!(received.lock().is_empty(), "no write was forwarded");
     assert_eq!(agent.app.positions(), [1, 2], "the application was not rebuilt");
 }
 

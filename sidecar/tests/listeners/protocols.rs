@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use decree_wire::document::Reads;
+use decree_wire::document::{Mode, Reads, Rule};
 use http::{HeaderMap, StatusCode, Version};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
@@ -77,8 +77,9 @@ async fn call(
 
 #[tokio::test]
 async fn http2_requests_are_ordered_or_forwarded_and_a_503_closes_the_connection() {
-    let agent =
-        start(replicating(Reads::Local), serve_application(Router::new().fallback(application)).await).await;
+    let rules = vec![Rule { methods: vec!["PUT".into()], path_prefix: "/v1/".into() }];
+    let port = serve_application(Router::new().fallback(application)).await;
+    let agent = start(Mode::Replicate { rules, reads: Reads::Local }, port).await;
     let socket = TokioIo::new(raw::connect(&agent.replicate).await);
     let (mut client, connection) = http2::handshake(TokioExecutor::new(), socket).await.unwrap();
     let connection = tokio::spawn(connection);
@@ -94,6 +95,8 @@ async fn http2_requests_are_ordered_or_forwarded_and_a_503_closes_the_connection
     let (_, trailers, body) = call(&mut client, grpc("/Model/Predict")).await;
     assert!(body.starts_with("HTTP/2.0") && body.ends_with(r#"Some("trailers")"#), "{body}");
     assert_eq!(trailers.unwrap()["grpc-status"], "0");
+    agent.set_class(replicating(Reads::Local), port).await;
+    assert_eq!(call(&mut client, grpc("/Model/Predict")).await.0.status, StatusCode::BAD_REQUEST);
     assert_eq!(call(&mut client, grpc("/v1/Train")).await.0.status, StatusCode::NOT_IMPLEMENTED);
 
     agent.detector.stop();

@@ -27,20 +27,25 @@ async fn agent() -> (Running, String) {
 }
 
 #[tokio::test]
-async fn a_successful_write_that_no_rule_matches_is_counted_and_reported() {
+async fn a_write_that_no_rule_matches_is_refused_counted_and_reported() {
     let (agent, url) = agent().await;
     assert_eq!(send("PUT", &url, &[], "1").await.header("decree-position"), Some("1"));
-    for (method, path) in
-        [("POST", "/query"), ("GET", "/a"), ("PUT", "/missing"), ("DELETE", "/v1/a?key=1"), ("PUT", "/v2")]
-    {
-        send(method, &format!("{}{path}", agent.replicate), &[], "").await;
+    for (method, path, is_refused) in [
+        ("POST", "/query", false),
+        ("GET", "/a", false),
+        ("DELETE", "/v1/a?key=1", true),
+        ("PUT", "/v2", true),
+        ("POST", "/v2?_method=patch", true),
+    ] {
+        let response = send(method, &format!("{}{path}", agent.replicate), &[], "").await;
+        assert_eq!(response.text().contains("no-rule"), is_refused, "{method} {path}");
     }
     let metrics = send("GET", &format!("{}/metrics", agent.health), &[], "").await;
     let counted = metrics.text().lines().find(|line| line.starts_with("decree_unreplicated_writes_total"));
-    assert!(counted.unwrap().ends_with(" 2"), "{counted:?}");
+    assert!(counted.unwrap().ends_with(" 3"), "{counted:?}");
     let report = heartbeat(&agent.agent, 0);
-    assert_eq!((report.ready, report.troubles[0].reason.as_str()), (true, "UnreplicatedWrites"));
-    assert!(report.troubles[0].message.starts_with("DELETE /v1/a succeeded"), "{report:?}");
+    assert_eq!((report.ready, report.troubles[0].reason.as_str()), (true, "WritesRefused"));
+    assert!(report.troubles[0].message.contains("{methods: [DELETE], pathPrefix: /v1/a}"), "{report:?}");
 }
 
 #[tokio::test]

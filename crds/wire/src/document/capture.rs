@@ -10,6 +10,19 @@ use super::rule::Rule;
 use crate::attributes::{HTTP_PREFIX, header, name};
 use crate::digest_ignore::is_pointer;
 
+/// The request headers that usually carry credentials.
+pub const CREDENTIAL_HEADERS: [&str; 9] = [
+    "Authorization",
+    "Cookie",
+    "X-Api-Key",
+    "Api-Key",
+    "Apikey",
+    "X-Goog-Api-Key",
+    "X-Api-Token",
+    "X-Auth-Token",
+    "X-Access-Token",
+];
+
 /// The settings of one class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -17,6 +30,15 @@ pub struct CaptureSettings {
     /// Request headers that are stored with a command, although they carry credentials.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub store_headers: Vec<String>,
+    /// Request headers that are removed from a command.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub drop_headers: Vec<String>,
+    /// Requests that change nothing, although their method is that of a write.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pass_through: Vec<Rule>,
+    /// The paths to which enrichments send a POST, which changes nothing either.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub enrichment_paths: Vec<String>,
     /// All rules of the class in order, each with its exceptions and enrichments. If the class has other rules,
     /// nothing is exempt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -74,6 +96,11 @@ impl CaptureSettings {
         self.store_headers.iter().any(|stored| stored.eq_ignore_ascii_case(name))
     }
 
+    /// Returns whether `dropHeaders` names this header.
+    pub fn drops(&self, name: &str) -> bool {
+        self.drop_headers.iter().any(|dropped| dropped.eq_ignore_ascii_case(name))
+    }
+
     /// Returns a message for each invalid enrichment, beginning with the field's name. `upstreams` are the names of the
     /// engine's upstreams.
     pub fn enrichment_errors(&self, upstreams: &[&str]) -> Vec<String> {
@@ -90,6 +117,18 @@ impl CaptureSettings {
         let mut errors = ValidationErrors::default();
         for name in &self.store_headers {
             check_header(&mut errors, "storeHeaders", name);
+        }
+        for name in &self.drop_headers {
+            check_header(&mut errors, "dropHeaders", name);
+            errors.require(
+                !self.stores(name),
+                "dropHeaders",
+                &format!("cannot have {name:?}, which is in storeHeaders"),
+            );
+        }
+        for Rule { methods, path_prefix } in &self.pass_through {
+            let is_valid = !methods.is_empty() && path_prefix.starts_with('/');
+            errors.require(is_valid, "passThrough", "needs methods, and a pathPrefix that begins with /");
         }
         if let Some(jwt) = &self.jwt {
             let field = "authorize.jwt.subjectHeader";

@@ -41,6 +41,9 @@ pub struct Proxy {
     /// Checks each client before its request is ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorize: Option<Authorize>,
+    /// States that a class with `deliverHeaders` checks no client on purpose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub anyone_may_write: bool,
 }
 
 /// A forward-auth endpoint. Exactly one of `path` and `url` is set.

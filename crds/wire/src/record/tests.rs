@@ -123,3 +123,16 @@ fn a_record_with_invalid_or_incomplete_headers_is_void() {
         assert!(matches!(decode(&record(case, b"")), Body::Void(_)), "{case:?}");
     }
 }
+
+#[test]
+fn a_stored_caller_counts_from_its_level_on() {
+    let headers = vec![(header::CALLER.to_owned(), Bytes::from_static(b"-"))];
+    let request = Some(Request { method: "POST".into(), target: "/".into(), headers });
+    let stored = encode_command(&Command { request, ..Command::default() });
+    for (level, has_caller) in [(22, false), (23, true)] {
+        let mut body = decode(&stored);
+        restrict_to_level(&mut body, level);
+        let Body::Command(command) = body else { panic!("{body:?}") };
+        assert_eq!(command.request.unwrap().caller().is_some(), has_caller, "level {level}");
+    }
+}

@@ -125,7 +125,7 @@ impl<'a> Agents<'a> {
             .env("DECREE_POD", pod(n))
             .env("DECREE_POD_UID", self.pods.to_string());
         if !self.has_volume {
-            sidecar.env("DECREE_RESTART", "Container");
+            sidecar.env("DECREE_RESTART", "Container").env("DECREE_STATE_IN_MEMORY", "true");
         }
         for flag in ["document", "state", "run"].into_iter().chain(self.has_volume.then_some("volume")) {
             sidecar.arg(format!("--{flag}")).arg(self.directory(n).join(flag));

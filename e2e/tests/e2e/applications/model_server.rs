@@ -75,7 +75,7 @@ fn an_exhausted_quota_does_not_block_other_customers_and_a_killed_worker_is_dete
 #[ignore = "needs gunicorn: cargo verify"]
 fn gunicorn_without_a_state_check_gets_a_warning() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let session = serve(directory.path(), &["--agents=1", "--replicate", "post /train"])?;
+    let session = serve(directory.path(), &["--agents=1", "--no-hook", "--replicate", "post /train"])?;
     session.write("POST", "/train", "first", SAMPLE)?;
     let found = problems(&session.agents()?[0])?;
     ensure!(found == ["PreForkServer"], "{found:?}");

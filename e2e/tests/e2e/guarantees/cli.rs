@@ -57,6 +57,7 @@ fn a_group_is_inspected_and_mistakes_are_diagnosed() -> Result<()> {
         ])?;
         ensure!(cli.wait_failure("BareAgents", TIMEOUT)?.contains("delete pod labeled-later"));
         engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
+        engine["spec"]["agents"][0]["replicate"]["authorize"] = json!({"anyone": true});
         namespace.apply(&engine.to_string())?;
         ensure!(cli.wait_failure("SecretMissing", TIMEOUT)?.contains("token"));
         Ok(())

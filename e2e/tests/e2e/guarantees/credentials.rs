@@ -110,6 +110,7 @@ fn a_wrong_ca_is_reported_and_certificate_renewal_needs_no_restart() -> Result<(
         let token = "Bearer of-the-secret";
         namespace.apply_secret("token", &[("Authorization", token)])?;
         engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
+        engine["spec"]["agents"][0]["replicate"]["authorize"] = json!({"anyone": true});
         // A valid certificate, but not the brokers' CA.
         namespace.apply_secret("ca", &[("ca.crt", &pem("client.crt")?)])?;
         client("client", ["user.crt", "user.key"])?; // as Strimzi writes it

@@ -104,14 +104,10 @@ fn run(namespace: &Namespace, backend: Backend) -> Result<()> {
         ensure!(state["result"] == json!({"shop": {"open": {}}}), "{}: {state}", agent.pod);
     }
 
-    ensure!(
-        proxy.send(&request("PATCH", "/v1/data/shop", JSON))?.status == 400,
-        "a failed write is not reported"
-    );
     let patch = Request { body: "[]".into(), ..request("PATCH", "/v1/data/shop/open", JSON) };
-    ensure!(proxy.send(&patch)?.status == 204);
+    ensure!(proxy.send(&patch)?.status == 400, "a write without a rule was not refused");
     namespace
-        .wait_engine_message(ENGINE, "UnreplicatedWrites", &["PATCH /v1/data/shop/open"], TIMEOUT)
+        .wait_engine_message(ENGINE, "Advice", &["PATCH /v1/data/shop/open was refused"], TIMEOUT)
         .map(drop)
 }
 

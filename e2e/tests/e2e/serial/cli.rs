@@ -38,6 +38,7 @@ fn check_reports_a_stopped_operator_and_still_finds_a_missing_secret() -> Result
             ])?;
             let mut engine = manifests::grouped_counter_engine(namespace.cluster(), "tally");
             engine["spec"]["agents"][0]["app"]["deliverHeaders"] = json!({"secret": {"name": "token"}});
+            engine["spec"]["agents"][0]["replicate"]["authorize"] = json!({"anyone": true});
             namespace.apply(&engine.to_string())?;
             cli.wait_failure("SecretMissing", TIMEOUT).map(drop)
         };

@@ -105,7 +105,7 @@ fn install(namespace: &Namespace) -> Result<()> {
     let cli = Cli::new(namespace)?;
     std::fs::write(cli.file("ledger.yaml"), deployment.to_string())?;
     cli.script(
-        "decree init -n shop -f ledger.yaml --replicate 'POST /' --handover
+        "decree init -n shop -f ledger.yaml --replicate 'POST /' --handover --start-empty
          kubectl apply -k decree",
     )?;
     namespace.make_volumes_writable(2 * PODS)?;

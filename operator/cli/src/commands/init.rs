@@ -34,6 +34,7 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     let title = input.workload.title();
     let unfit = || format!("cannot convert {title}");
     let application = Application::find(&input, options).with_context(unfit)?;
+    state_volume::ensure_decided(&input, &application, options).with_context(unfit)?;
 
     let mut service = None;
     let mut client_rules = Vec::new();
@@ -47,7 +48,7 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
         state_volume::set_user(&mut input, &application, &mut notes);
     }
     let options = &match options.from_dev.as_deref().map(LastRun::read).transpose()? {
-        Some(run) => from_dev::merge(options, &run, &input, volume.is_some())?,
+        Some(run) => from_dev::merge(options, &run, &input, volume.is_some(), &mut notes)?,
         None => options.clone(),
     };
     let (engine, mut related) = engine::build(&input, &application, service, volume, options, &mut notes)?;

@@ -59,8 +59,7 @@ impl<'a> Class<'a> {
     }
 
     pub(super) fn publish(&self, statuses: Statuses) {
-        self.router
-            .set_ready(statuses.iter().map(|status| status.as_ref().is_some_and(|status| status.ready)));
+        self.router.set_ready(statuses.iter().map(|status| status.as_ref().is_some_and(Status::is_serving)));
         self.statuses.send_replace(statuses);
     }
 

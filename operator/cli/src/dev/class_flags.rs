@@ -9,10 +9,12 @@ use super::correction::ADVICE_PREFIX;
 
 const REPLICATE: &str = "--replicate";
 /// The flags that advice names, each with the field of a class that it sets.
-const FIELDS: [(&str, &str); 8] = [
+const FIELDS: [(&str, &str); 10] = [
     ("--deterministic", "app.deterministic"),
     ("--digest-ignore", "replicate.rules[].digestIgnore"),
+    ("--drop-header", "replicate.dropHeaders"),
     ("--first-pod", "rollout.initialState: FirstPod"),
+    ("--pass-through", "replicate.passThrough"),
     (REPLICATE, "replicate.rules"),
     ("--state-check", "app.stateCheck"),
     ("--state-check-ignore", "app.stateCheckIgnore"),

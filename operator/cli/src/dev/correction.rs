@@ -59,6 +59,9 @@ impl CommandLine {
         flags.retain(|old| {
             !SINGLE_VALUED.contains(&old[0].as_str()) || advised.iter().all(|new| new[0] != old[0])
         });
+        if advised.iter().any(|flag| flag[0] == "--deterministic") {
+            flags.retain(|flag| flag[0] != "--no-hook");
+        }
         let mut words = [vec![vec!["decree".into(), "dev".into()]], flags, advised].concat().concat();
         if !self.command.is_empty() {
             words.push("--".into());

@@ -1,4 +1,4 @@
-//! Chooses the settings for `decree dev -- COMMAND`, which has neither rules nor manifests.
+//! Chooses the settings for `decree dev -- COMMAND`, which has no manifests.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -21,16 +21,23 @@ const MAX_SHEBANG_BYTES: u64 = 512;
 
 /// Completes `options`, and returns the flags that would have the same effect.
 pub(super) fn choose(options: &mut Options) -> Vec<String> {
-    if !options.replicate.is_empty() || !options.filename.is_empty() || options.from.is_some() {
-        return Vec::new();
+    let mut flags = Vec::new();
+    if !options.filename.is_empty() || options.from.is_some() {
+        return flags;
     }
-    options.replicate.extend(parse_rule(UNSAFE_METHODS));
-    let mut flags = vec!["--replicate".into(), UNSAFE_METHODS.into()];
+    if options.replicate.is_empty() {
+        options.replicate.extend(parse_rule(UNSAFE_METHODS));
+        flags.extend(["--replicate".into(), UNSAFE_METHODS.into()]);
+    }
     if options.fields.deterministic.is_none()
+        && !options.no_hook
         && let Some(runtime) = runtime_of(&options.command)
     {
         options.fields.deterministic = Some(runtime);
         flags.extend(["--deterministic".into(), runtime.to_string().to_ascii_lowercase()]);
+    }
+    if options.stores_usual_credentials() {
+        options.fields.store_usual_credentials(&[]);
     }
     flags
 }
@@ -88,10 +95,22 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_chosen_for_a_run_with_rules() {
+    fn only_its_own_flag_or_a_manifest_turns_the_hook_off() {
         let chosen = |flags: &[&str]| choose(&mut Options::of(flags).unwrap());
         assert_eq!(chosen(&["--", "sh"]), ["--replicate", UNSAFE_METHODS]);
-        assert_eq!(chosen(&["--replicate=PUT /", "--", "python3"]), [""; 0]);
+        assert_eq!(chosen(&["--replicate=PUT /", "--", "python3"]), ["--deterministic", "python"]);
+        assert_eq!(chosen(&["--replicate=PUT /", "--no-hook", "--", "python3"]), [""; 0]);
         assert_eq!(chosen(&["-f=engine.yaml", "--", "python3"]), [""; 0]);
+    }
+
+    #[test]
+    fn a_hook_stores_the_credentials_that_are_not_dropped() {
+        let stored = |flags: &[&str]| {
+            let mut options = Options::of(flags).unwrap();
+            choose(&mut options);
+            ["Authorization", "Cookie"].map(|name| options.fields.store_header.contains(&name.to_owned()))
+        };
+        assert_eq!(stored(&["--drop-header=cookie", "python3"]), [true, false]);
+        assert_eq!(stored(&["--no-hook", "python3"]), [false, false]);
     }
 }

@@ -74,8 +74,8 @@ pub(super) fn explain(message: &str, installed: Option<Runtime>, running: Option
             )
         }
         (Some(_), _) => format!(
-            "{}. No command is delivered until the hook responds. To run without it, leave out --deterministic and \
-             app.deterministic.",
+            "{}. No command is delivered until the hook responds. To run without it, pass --no-hook in place of \
+             --deterministic, or leave out app.deterministic.",
             message.replace("app.deterministic.runtime", "--deterministic").trim_end_matches('.')
         ),
     }

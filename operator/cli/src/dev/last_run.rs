@@ -24,6 +24,7 @@ pub(crate) struct LastRun {
     fields: SpecFlags,
     pub(crate) has_manifest: bool,
     pub(crate) has_state_in_dir: bool,
+    pub(crate) stores_usual_credentials: bool,
 }
 
 pub(super) fn save(state_dir: &Path, flags: &[String]) -> Result<()> {
@@ -43,6 +44,7 @@ impl LastRun {
             Ok(Self {
                 has_manifest: !options.filename.is_empty() || options.from.is_some(),
                 has_state_in_dir: options.state_in_dir,
+                stores_usual_credentials: options.stores_usual_credentials(),
                 rules: options.replicate,
                 fields: options.fields,
             })
@@ -62,6 +64,8 @@ impl LastRun {
             digest: later.digest.or(run.digest),
             deterministic: later.deterministic.or(run.deterministic),
             store_header: [run.store_header, later.store_header].concat(),
+            drop_header: [run.drop_header, later.drop_header].concat(),
+            pass_through: [run.pass_through, later.pass_through].concat(),
             digest_ignore: [run.digest_ignore, later.digest_ignore].concat(),
             except: [run.except, later.except].concat(),
             key: later.key.or(run.key),

@@ -18,10 +18,12 @@ use super::process_checks::ProcessChecks;
 use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
-use super::{class_flags, compare, credentials, direct_calls, filtered, hook, keyless, runtime, settings};
+use super::{class_flags, compare, direct_calls, filtered, hook, keyless, refusals, runtime, settings};
 use crate::client::sidecar::Connection;
 use crate::client::sidecar::status::Status;
 
+/// The reasons whose advice [`refusals`] rewrites.
+const REFUSALS: [&str; 2] = [reason::CREDENTIALS_DROPPED, reason::WRITES_REFUSED];
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a poll waits for blocked agents to search the log.
@@ -84,7 +86,7 @@ pub(super) async fn run(
             class.filter(&mut statuses[first..first + class.agents.len()]);
             first += class.agents.len();
         }
-        report_dropped_credentials(&statuses, &mut reported_credentials);
+        report_refusals(&statuses, &mut reported_credentials);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(agent, &status.clone().unwrap_or_default(), state, has_started);
             // An agent that does not respond may still have its problems.
@@ -271,24 +273,19 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
     let _ = timeout(HISTORY_TIMEOUT, join_all(agents.iter().map(recorded))).await;
 }
 
-/// Reports each set of dropped headers once for each class, whichever agents have seen it.
-fn report_dropped_credentials(statuses: &Statuses, reported: &mut BTreeSet<(String, String)>) {
+/// Reports each refusal and each set of dropped headers once for each class, whichever agents have seen it.
+fn report_refusals(statuses: &Statuses, reported: &mut BTreeSet<(String, String)>) {
     for status in statuses.iter().flatten() {
         let class = status.class.as_deref().unwrap_or_default();
-        let mut report_once = |key: &str, text: &str| {
-            if reported.insert((class.into(), key.into())) {
-                report(Group::Advice, &class_flags::adapt(class, text));
+        for trouble in status.troubles.iter().filter(|trouble| REFUSALS.contains(&trouble.reason.as_str())) {
+            let (what, advice) =
+                refusals::explain(&trouble.message).unwrap_or((&trouble.message, String::new()));
+            if reported.insert((class.into(), advice.clone())) {
+                report(
+                    Group::Advice,
+                    &class_flags::adapt(class, &format!("{}: {what} {advice}", trouble.reason)),
+                );
             }
-        };
-        for name in &status.unchecked_credentials {
-            report_once(name, &credentials::explain_unchecked(name));
-        }
-        for trouble in status.troubles.iter().filter(|trouble| trouble.reason == reason::CREDENTIALS_DROPPED)
-        {
-            let (what, flags) = credentials::explain(&trouble.message)
-                .unwrap_or((&trouble.message, "--store-header NAME".into()));
-            let advice = format!("To store them in the log, run decree dev again with:\n  {flags}");
-            report_once(&flags, &format!("{}: {what} {advice}", trouble.reason));
         }
     }
 }
@@ -326,10 +323,11 @@ impl Reporter {
         self.was_leader = status.is_leader();
         let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
             _ if agent.is_spare() => false,
-            reason::RETIRED | "Draining" => false,
+            reason::RETIRED | reason::WITHDRAWN | "Draining" => false,
             // `handover` reports on a candidate.
             reason::AWAITING_HANDOVER | reason::HANDOVER_FAILED => agent.duty.get() == Duty::Copy,
-            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | reason::CREDENTIALS_DROPPED => false,
+            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED => false,
+            reason if REFUSALS.contains(&reason) => false,
             reason::IMPORT_PENDING | reason::WRITES_STOPPED | reason::DIRECT_CALL => false,
             // The supervisor reports an application that exceeds --start-timeout.
             "ApplicationUnreachable" | "CatchingUp" => !agent.is_starting.get(),

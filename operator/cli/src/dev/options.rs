@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use decree_crds::engine::agents::Exception;
 use decree_wire::digest_ignore::is_pointer;
+use decree_wire::document::capture::CREDENTIAL_HEADERS;
 use decree_wire::file_state::{VOLUME, exclusion_error};
 use decree_wire::hook::Runtime;
 use decree_wire::hook::route::Prefix;
@@ -31,7 +32,7 @@ Examples:
   decree dev -- flask run --port '{port}'
   decree dev --state-in-dir -- env 'DATABASE={dir}/shop.db' node app.js
   decree dev --replicate 'PUT,PATCH,DELETE /v1/' -- opa run --server --addr '127.0.0.1:{port}'
-  decree dev --replicate 'POST /' --deterministic python -- python app.py
+  decree dev --pass-through 'POST /search' -- python app.py
   decree dev -f engine.yaml -- python app.py
   decree dev --from policy.decree -- python app.py
   decree dev -f engine.yaml --run 'rules=python rules.py' --run 'learner=python learner.py'
@@ -51,7 +52,7 @@ Examples:
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// Requests that change state, as methods and a path prefix: 'PUT,DELETE /v1/'. Repeat it for several rules
-    /// [default without manifests: 'POST,PUT,PATCH,DELETE /', and the hook for the command's runtime]
+    /// [default without manifests: 'POST,PUT,PATCH,DELETE /']
     ///
     /// Sets `replicate.rules`.
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
@@ -84,6 +85,9 @@ pub(crate) struct Options {
     /// Sets `spec.snapshots` and `snapshot.volume`.
     #[arg(long)]
     pub(super) state_in_dir: bool,
+    /// Without manifests, do not load the hook for the command's runtime
+    #[arg(long, conflicts_with_all = ["deterministic", "source"])]
+    pub(super) no_hook: bool,
     /// Do not check keys by delaying and reordering commands in the last copy. Use it for benchmarks
     #[arg(long)]
     pub(super) no_reorder: bool,
@@ -140,6 +144,13 @@ pub(crate) struct Options {
     pub(super) command: Vec<OsString>,
 }
 
+impl Options {
+    /// Whether only the command line describes the engine, and turns on a hook.
+    pub(super) fn stores_usual_credentials(&self) -> bool {
+        self.filename.is_empty() && self.from.is_none() && self.fields.deterministic.is_some()
+    }
+}
+
 /// The flags that stand for fields of an engine. `decree init` takes them too.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct SpecFlags {
@@ -148,7 +159,8 @@ pub(crate) struct SpecFlags {
     /// Sets `digest`.
     #[arg(long, value_enum, ignore_case = true)]
     pub(super) digest: Option<Digest>,
-    /// Give each command the same clock and random numbers in every copy: python, node or java
+    /// Give each command the same clock and random numbers in every copy: python, node or java [default in
+    /// decree dev without manifests: the command's runtime]
     ///
     /// Sets `app.deterministic`. Running Java needs a JDK or the hook's jar. See
     /// docs/how-to/hook-java.md#the-jar.
@@ -156,9 +168,19 @@ pub(crate) struct SpecFlags {
     pub(super) deterministic: Option<Runtime>,
     /// Store this header with each command, although it holds credentials: Cookie. Repeat it for several
     ///
-    /// Sets `replicate.storeHeaders`.
+    /// Sets `replicate.storeHeaders`. With a hook and without manifests, `decree dev` stores the usual ones.
     #[arg(long, value_name = "NAME", value_parser = parse_header)]
     pub(super) store_header: Vec<String>,
+    /// Remove this header from each command, because the application does not need it: Cookie. Repeat it for several
+    ///
+    /// Sets `replicate.dropHeaders`.
+    #[arg(long, value_name = "NAME", value_parser = parse_header)]
+    pub(super) drop_header: Vec<String>,
+    /// Requests that only read, although their method is that of a write: 'POST /search'. Repeat it for several
+    ///
+    /// Sets `replicate.passThrough`.
+    #[arg(long, value_name = "RULE", value_parser = parse_rule)]
+    pub(super) pass_through: Vec<Rule>,
     /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
     ///
     /// Sets every rule's `digestIgnore`.
@@ -256,6 +278,19 @@ pub(crate) struct SpecFlags {
     /// Sets the upstream's `sigv4`. The variables must hold an access key.
     #[arg(long, value_name = "NAME=SERVICE/REGION")]
     pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
+}
+
+impl SpecFlags {
+    /// Stores the usual credentials, except those that are dropped or `withheld`. The hook makes that safe, because the
+    /// application then checks their expiry at log time.
+    pub(crate) fn store_usual_credentials(&mut self, withheld: &[&str]) {
+        for usual in CREDENTIAL_HEADERS.into_iter().filter(|usual| !withheld.contains(usual)) {
+            if !self.store_header.iter().chain(&self.drop_header).any(|name| name.eq_ignore_ascii_case(usual))
+            {
+                self.store_header.push(usual.into());
+            }
+        }
+    }
 }
 
 /// The value of `--record`.

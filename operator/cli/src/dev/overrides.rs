@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use decree_crds::engine::agents::default_rules;
 use decree_wire::file_state::VOLUME;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -30,6 +31,8 @@ pub(super) fn are_set(options: &SpecFlags) -> bool {
         || options.key.is_some()
         || options.concurrency.is_some()
         || extends_lists
+        || !options.drop_header.is_empty()
+        || !options.pass_through.is_empty()
         || !options.state_check_ignore.is_empty()
         || !options.snapshot_exclude.is_empty()
 }
@@ -89,6 +92,8 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
         );
         for (flag, is_set) in [
             ("--store-header", !options.store_header.is_empty()),
+            ("--drop-header", !options.drop_header.is_empty()),
+            ("--pass-through", !options.pass_through.is_empty()),
             ("--digest-ignore", !options.digest_ignore.is_empty()),
             ("--except", !options.except.is_empty()),
         ] {
@@ -97,6 +102,15 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
         return Ok(());
     };
     extend(&mut replicate["storeHeaders"], &options.store_header);
+    if !options.drop_header.is_empty() {
+        extend(&mut replicate["dropHeaders"], &options.drop_header);
+    }
+    if !options.pass_through.is_empty() {
+        extend(&mut replicate["passThrough"], &options.pass_through);
+    }
+    if replicate["rules"].is_null() {
+        replicate["rules"] = json!(default_rules());
+    }
     if options.key.is_some() && replicate["concurrency"].is_null() {
         replicate["concurrency"] = json!(DEFAULT_CONCURRENCY);
     }

@@ -51,6 +51,9 @@ pub(super) fn open_state(
     for file in ignore_files {
         spec.notices.push(format!("{} now keeps the log and its keys out of your images", file.display()));
     }
+    if state.is_new && spec.engine.spec.agents.iter().any(|agent| agent.replicate.is_some()) {
+        spec.notices.push("requests reach the application from 127.0.0.6. If it reads X-Forwarded-*, let it trust that proxy".into());
+    }
     process_checks::ensure_resumable(&state, &options.allow_shared)?;
     last_run::save(&options.state_dir, &line.flags)?;
     spec.notices.extend(state.start_run(&options.skip)?);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
+use decree_crds::engine::authorize::Authorize;
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine};
 use decree_operator::model::credentials::{Data, Secrets};
@@ -260,10 +261,22 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
         notices.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
     }
     if spec.agents.iter().any(|class| class.app.on_divergence == Some(OnDivergence::Rebuild)) {
-        notices.push("onDivergence: Rebuild is ignored: locally, a divergence is only reported".into());
+        notices.push("onDivergence: Rebuild is ignored: locally, a diverged copy is only withdrawn".into());
     }
     for replicate in spec.agents.iter_mut().flat_map(|class| &mut class.replicate) {
-        if replicate.authorize.take_if(|authorize| authorize.uses_service_accounts()).is_some() {
+        if let Some(authorize) =
+            replicate.authorize.as_mut().filter(|authorize| authorize.uses_service_accounts())
+        {
+            *authorize = Authorize::anyone();
+            // As on a cluster, the application gets no token.
+            if !replicate
+                .store_headers
+                .iter()
+                .chain(&replicate.drop_headers)
+                .any(|name| name.eq_ignore_ascii_case("authorization"))
+            {
+                replicate.drop_headers.push("Authorization".into());
+            }
             notices.push(
                 "authorize.jwt is ignored: locally, there are no ServiceAccounts, so writes need no token"
                     .into(),
@@ -405,8 +418,9 @@ mod tests {
             let mut engine = DecisionEngine::new("e", serde_json::from_value(spec).unwrap());
             let mut notices = Vec::new();
             localize(&mut engine, &mut notices);
-            let authorize = &engine.spec.agents[0].replicate.as_ref().unwrap().authorize;
-            assert_eq!((authorize.is_some(), notices.is_empty()), (is_kept, is_kept));
+            let replicate = engine.spec.agents[0].replicate.as_ref().unwrap();
+            assert_eq!(replicate.drop_headers.is_empty(), is_kept);
+            assert_eq!((replicate.checks_clients(), notices.is_empty()), (is_kept, is_kept));
         }
     }
 }

@@ -288,6 +288,8 @@ impl<'a> Supervisor<'a> {
             ("--replicate", Some(agent.proxy.to_string().into())),
             ("--peers", Some(agent.peers.to_string().into())),
         ];
+        // Without a volume, `{dir}` is emptied at each start.
+        command.args((!launch.has_volume).then_some("--state-in-memory"));
         command.args(flags.into_iter().filter_map(|(flag, value)| Some([flag.into(), value?])).flatten());
         command
     }

@@ -25,7 +25,6 @@ use crate::util::{method, output};
 /// Leaves room for the escapes in the largest body.
 const MAX_LINE_BYTES: usize = 4 * record::MAX_VALUE;
 const MAX_WARNINGS: usize = 10;
-const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "cookie"];
 /// Headers that apply to one delivery, or that a command has a field for.
 const DROPPED_HEADERS: [&str; 5] = ["ce-id", "ce-source", "content-type", "traceparent", "tracestate"];
 
@@ -213,7 +212,7 @@ fn kept_headers(headers: &HeaderMap, purpose: Purpose) -> Vec<(String, Bytes)> {
             || NOT_DELIVERED.contains(&name)
             || connection.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(name))
             || is_reserved(name)
-            || (purpose == Purpose::Log && CREDENTIAL_HEADERS.contains(&name))
+            || (purpose == Purpose::Log && ["authorization", "cookie"].contains(&name))
     };
     let kept = headers.iter().filter(|(name, _)| !is_dropped(name.as_str()));
     kept.map(|(name, value)| (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))).collect()

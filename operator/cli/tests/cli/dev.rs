@@ -124,6 +124,7 @@ fn a_cluster_manifest_runs_with_its_snapshots() {
     let engine =
         ENGINE.replace("consensusGroup: {name: credit}", "kafka: {bootstrapServers: ['kafka.invalid:9092']}");
     let engine = engine.replace("8000", "8000, deliverHeaders: {secret: {name: token}}");
+    let engine = engine.replace("replicate:\n", "replicate:\n      authorize: {anyone: true}\n");
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {X-Token: t}}";
     let run = |engine: &str| {
         let manifest = format!("\u{feff}{secret}\n---\n{engine}").replace('\n', "\r\n");

@@ -84,24 +84,17 @@ fn ignored_data_at_exit_and_a_possible_log_pass_the_replay_check() {
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn a_bare_run_names_uncompared_data_shared_files_a_removed_token_and_an_mcp_session() {
+fn a_bare_run_names_uncompared_data_shared_files_and_an_mcp_session() {
     let directory = tempdir().unwrap();
     let outside = tempdir().unwrap();
     let mut session = launch(&directory, &["env", &format!("OUTSIDE={}/home.db", outside.path().display())]);
     post(&session, &["/mcp", "/mcp", "/orders/a", "/lines", "/outside"]);
-    client()
-        .post(format!("{}/graphql", session.url))
-        .header("Authorization", "Bearer a")
-        .send_empty()
-        .unwrap();
-    wait_output(&session, "pass --store-header Authorization");
     wait_output(&session, "(Mcp-Session-Id)");
     session.settled().unwrap();
     assert!(session.interrupt().unwrap());
     wait_output(&session, "--state-in-dir -- env");
     let output = output_before_findings(&session);
-    for text in ["orders.jsonl has changed", "home.db, so each command", "(Mcp-Session-Id)", "--store-header"]
-    {
+    for text in ["orders.jsonl has changed", "home.db, so each command", "(Mcp-Session-Id)"] {
         assert_eq!(output.matches(text).count(), 1, "{text}: {output}");
     }
 }

@@ -30,9 +30,11 @@ fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
     session.url = session.front("audit").unwrap();
     session.write("POST", "/payments/ann", "b", "20").unwrap();
     assert_spent(&session, 120);
-    // Only the class `credit` has a rule for PUT, so this reaches one application of `audit`.
-    let unreplicated = client().put(format!("{}/limits/ann", session.url)).send("0").unwrap();
-    assert!(unreplicated.status() == 200 && !unreplicated.headers().contains_key("decree-position"));
+    // Only the class `credit` has a rule for PUT.
+    assert_eq!(client().put(format!("{}/limits/ann", session.url)).send("0").unwrap().status(), 400);
+    wait_output(&session, "WritesRefused: PUT /limits/ann was refused");
+    let audit = session.settled().unwrap().remove(2).0;
+    client().put(format!("http://{}/limits/ann", audit.application)).send("0").unwrap();
     // Classes may respond differently. The copies of one class may not.
     session.write("POST", "/payments/ann", "differs between classes", "1").unwrap();
     let copy = session.settled().unwrap().remove(1).0;

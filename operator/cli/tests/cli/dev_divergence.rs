@@ -10,7 +10,9 @@ use crate::support::{DECREE, ORDERS, REQUEST_TIMEOUT, client, spawn, start};
 use crate::wait::{wait_for, wait_output};
 
 fn run(directory: &Path, flags: &[&str]) -> Session {
-    start(directory, &[&["--replicate=POST /write"], flags, &["--", "python3", ORDERS]].concat())
+    let has_hook = flags.iter().any(|flag| flag.starts_with("--deterministic"));
+    let hook = if has_hook { &[][..] } else { &["--no-hook"] };
+    start(directory, &[&["--replicate=POST /write"], hook, flags, &["--", "python3", ORDERS]].concat())
 }
 
 fn post(session: &Session, path: &str, id: &str) -> String {
@@ -88,7 +90,7 @@ fn each_kind_of_difference_is_reported_once_with_the_flags_that_remove_it() {
 #[ignore = "needs Python: cargo verify"]
 fn compared_reads_reveal_state_that_no_command_shows() {
     let directory = tempfile::tempdir().unwrap();
-    let session = run(directory.path(), &["--compare-reads"]);
+    let session = run(directory.path(), &["--compare-reads", "--pass-through=POST /query"]);
     let _events = open(&session, "GET /events HTTP/1.1", "data: first");
     let mut echo = open(&session, "GET /echo HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: echo", "");
     echo.get_mut().write_all(b"hello\n").unwrap();
@@ -133,7 +135,7 @@ fn the_hook_applies_to_an_existing_log_which_then_needs_it() {
     drop(session);
 
     for (flag, expected) in [
-        ("--agents=3", "again with --deterministic python, or with --reset"),
+        ("--no-hook", "again with --deterministic python, or with --reset"),
         ("--deterministic=node", "the application runs on Python. Use --deterministic python."),
     ] {
         let arguments = ["--replicate=POST /write", flag, "python3", ORDERS];

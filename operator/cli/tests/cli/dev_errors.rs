@@ -50,7 +50,9 @@ fn mistakes_in_the_manifests_are_reported() {
             "spec.agents[0].replicat: unknown field. Did you mean replicate?",
         ),
         (
-            ENGINE.replace("8000", "8000, deliverHeaders: {secret: {name: token}}"),
+            ENGINE
+                .replace("8000", "8000, deliverHeaders: {secret: {name: token}}")
+                .replace("replicate:\n", "replicate:\n        authorize: {anyone: true}\n"),
             "Secret token, which is not in",
         ),
         (

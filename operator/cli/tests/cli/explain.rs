@@ -183,7 +183,14 @@ fn a_differing_field_is_named_unless_the_digest_ignores_it() {
     let directory = directory.path();
     let session = start(
         directory,
-        &["--replicate=POST /write/", "--agents=2", "--digest-ignore=/elapsed", "python3", ORDERS],
+        &[
+            "--replicate=POST /write/",
+            "--agents=2",
+            "--no-hook",
+            "--digest-ignore=/elapsed",
+            "python3",
+            ORDERS,
+        ],
     );
     for id in ["timed", "login", "order"] {
         session.write("POST", &format!("/write/{id}"), id, "").unwrap();

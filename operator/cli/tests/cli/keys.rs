@@ -55,8 +55,10 @@ fn two_consecutive_requests_reveal_a_shared_counter() {
 #[ignore = "needs Python: cargo verify"]
 fn the_key_is_named_if_an_ordinary_copy_has_reversed_the_commands_too() {
     let directory = tempfile::tempdir().unwrap();
-    let mut session =
-        start(directory.path(), &["--replicate=POST /threads", KEY, "python3", THREADS, "shared", "agent-1"]);
+    let mut session = start(
+        directory.path(),
+        &["--replicate=POST /threads", KEY, "--no-hook", "python3", THREADS, "shared", "agent-1"],
+    );
     // The other copies respond to the first request only after the second.
     let agents = std::fs::read(directory.path().join("state/agents.json")).unwrap();
     let agents: Value = serde_json::from_slice(&agents).unwrap();

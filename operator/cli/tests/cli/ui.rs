@@ -5,7 +5,10 @@ use crate::support::{client, example, page_url, start};
 #[test]
 fn every_view_is_served_and_shows_a_command_only_as_text() {
     let directory = tempfile::tempdir().unwrap();
-    let session = start(directory.path(), &["--replicate=POST /", "--agents=1", &example("credit")]);
+    let session = start(
+        directory.path(),
+        &["--replicate=POST /", "--agents=1", "--store-header=Authorization", &example("credit")],
+    );
     let request = client().post(format!("{}/a&b", session.url)).header("Idempotency-Key", "first");
     let request = request.header("User-Agent", "<img header>").header("Authorization", "Bearer hunter2");
     request.send("<img body>\x1b[2J").unwrap();

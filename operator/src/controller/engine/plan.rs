@@ -282,7 +282,8 @@ mod tests {
         let Backend::Kafka(kafka) = &mut adopting.order else { panic!("not the Kafka backend") };
         kafka.adopt = true;
         let mut topics = provisioned();
-        let settings = Box::new(example().settings("lost"));
+        let level = Some(decree_wire::OLDEST_WRITTEN_LEVEL);
+        let settings = Box::new(decree_wire::settings::Settings { level, ..example().settings("lost") });
         topics.log.as_mut().unwrap().1 = Scan::Settings { position: 0, settings };
         let mut state = fetched(Some(Ok(topics.clone())));
         state.object.annotations_mut().insert(labels::ACCEPT_NEW_LOG.into(), "lost".into());

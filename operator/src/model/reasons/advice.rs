@@ -160,8 +160,8 @@ rows! {
         "New agents still depend on the snapshots in a previous bucket."
         "Keep that bucket and its credentials until the move ends.";
     SpecOutdated [SharedCondition, Warning]
-        "The engine uses a spelling that has been removed. It keeps its behavior for now."
-        "Set the field that the message names instead.";
+        "The engine has a setting that a new one could not have. It keeps its behavior for now."
+        "Set the field that the message names.";
     StreamStopped [Relayed, Warning, Final]
         "A streamed response did not end in time, and blocked later writes until then."
         "Exempt the request if it only listens, or raise the limits on streams.";
@@ -183,4 +183,7 @@ rows! {
     WaitingForCall [Warning]
         "A recorded call has taken over 3 seconds."
         "If this is frequent, use keys or `enrich`, or lower the upstream's `timeout`.";
+    WritesRefused [Relayed, SharedCondition, Warning]
+        "A sidecar refused a write, because no rule matches it or no setting covers its credentials."
+        "Add the line that the message names.";
 }

@@ -34,8 +34,11 @@ rows! {
         "The application's state changed although it received no command."
         "Look for a write by a read, a background job or a client that bypasses the sidecar.";
     UnreplicatedWrites [Relayed]
-        "A write matched no rule, so it changed only one pod."
+        "A write matched no rule, and a sidecar of 0.7.0 let it change only one pod."
         "Add a rule, delete the affected pods one at a time, and resend the requests.";
+    Withdrawn [SharedCondition, CoveredBy("DecreeReplicasDiverged")]
+        "The pod differs from another, and takes no requests while that one serves."
+        "Repair the divergence. The pod then returns by itself.";
     WriteMissing [Relayed]
         "The application responded with 5xx to an acknowledged write, so this pod lacks it."
         "Fix the cause, and delete the pod.";

@@ -1,7 +1,7 @@
 //! Renders the parts of the sidecar configuration that follow directly from an engine's spec and annotations. No I/O.
 
 use decree_crds::engine::DecisionEngineSpec;
-use decree_crds::engine::agents::{Agent, App};
+use decree_crds::engine::agents::{Agent, App, OnDivergence};
 use decree_crds::engine::subscriptions::{ContentMode, Subscription};
 use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
@@ -19,7 +19,7 @@ use decree_wire::subscription::Webhook;
 
 use crate::model::duration::milliseconds;
 use crate::model::feature_files::{self, Server};
-use crate::model::{local_api, rules, subscriptions};
+use crate::model::{enrichment_paths, local_api, rules, subscriptions};
 
 const DEFAULT_VOLUME_CHECK_INTERVAL_MS: u64 = 10_000;
 
@@ -28,7 +28,7 @@ pub fn render(object: &DecisionEngine) -> Document {
     let mut document = Document::default();
     let limits = object.spec.agents.iter().map(|agent| (agent.class.clone(), stream_limits(&agent.app)));
     document.streams = limits.filter(|(_, limits)| *limits != StreamLimits::default()).collect();
-    let proxies = object.spec.agents.iter().map(|agent| (agent.class.clone(), proxy(agent)));
+    let proxies = object.spec.agents.iter().map(|agent| (agent.class.clone(), proxy(object, agent)));
     document.proxies = proxies.filter(|(_, proxy)| *proxy != CaptureSettings::default()).collect();
     for Upstream { name, .. } in object.spec.upstreams.iter().filter(|upstream| upstream.headers.is_some()) {
         document.upstream_headers.insert(name.clone(), feature_files::upstream_headers(name));
@@ -49,6 +49,9 @@ pub fn render(object: &DecisionEngine) -> Document {
     document.allow_direct = object.spec.agents.iter().filter_map(allowed_addresses).collect();
     let pinned = object.spec.agents.iter().filter(|agent| agent.pins_sqlite());
     document.pin_sqlite = pinned.map(|agent| agent.class.clone()).collect();
+    let reporting =
+        object.spec.agents.iter().filter(|agent| agent.app.on_divergence == Some(OnDivergence::Report));
+    document.report_divergence = reporting.map(|agent| agent.class.clone()).collect();
     document.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
     document.state_sharing = sharing.map(|agent| state_sharing(agent, None)).collect();
@@ -73,8 +76,9 @@ pub fn render(object: &DecisionEngine) -> Document {
     document
 }
 
-fn proxy(agent: &Agent) -> CaptureSettings {
+fn proxy(object: &DecisionEngine, agent: &Agent) -> CaptureSettings {
     let mut proxy = rules::capture_settings(agent);
+    proxy.enrichment_paths = enrichment_paths::of(object, agent);
     proxy.read_your_writes =
         agent.replicate.as_ref().is_some_and(|replicate| replicate.read_your_writes == Some(true));
     proxy

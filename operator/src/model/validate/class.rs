@@ -18,10 +18,10 @@ use super::keys;
 use crate::model::conditions::ValidationErrors;
 use crate::model::duration::milliseconds;
 use crate::model::feature_files::Server;
-use crate::model::removed_spellings;
 use crate::model::rules::{self, methods, prefix};
 use crate::model::spec::{Class, Service};
 use crate::model::{batch, quantity, sidecar_config::options};
+use crate::model::{lent_headers, removed_spellings};
 
 pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut ValidationErrors) -> Option<Class> {
     let name = &agent.class;
@@ -77,6 +77,13 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
                  credentialHeaders"
             ),
         );
+        errors.require(
+            !authorize.anyone || *authorize == decree_crds::engine::authorize::Authorize::anyone(),
+            format!("spec.agents[{name}].replicate.authorize.anyone cannot be combined with another field"),
+        );
+    }
+    if let Some(error) = lent_headers::error(agent) {
+        errors.require(false, error);
     }
     for header in proxy.authorize.iter().flat_map(|authorize| &authorize.identity_headers) {
         errors.require(
@@ -176,7 +183,8 @@ pub(super) fn check_enrichments(spec: &DecisionEngineSpec, errors: &mut Validati
 }
 
 fn proxy(class: &str, replicate: &Replicate) -> Proxy {
-    let endpoint = replicate.authorize.as_ref().filter(|authorize| authorize.jwt.is_none());
+    let endpoint =
+        replicate.authorize.as_ref().filter(|authorize| authorize.jwt.is_none() && !authorize.anyone);
     let authorize = endpoint.map(|authorize| Authorize {
         path: authorize.path.clone(),
         url: authorize.url.clone(),
@@ -184,7 +192,13 @@ fn proxy(class: &str, replicate: &Replicate) -> Proxy {
         identity_headers: authorize.identity_headers.clone(),
         credential_headers: authorize.credential_headers.clone(),
     });
-    Proxy { order_forms: replicate.order_forms, max_body_bytes: max_body(replicate), authorize }
+    let anyone_may_write = replicate.authorize.as_ref().is_some_and(|authorize| authorize.anyone);
+    Proxy {
+        order_forms: replicate.order_forms,
+        max_body_bytes: max_body(replicate),
+        authorize,
+        anyone_may_write,
+    }
 }
 
 /// `maxBodySize` in bytes. An unparsable value becomes 0, which validation rejects.

@@ -63,7 +63,8 @@ fn source(key: &RuleKey, replicate: &Replicate) -> Result<KeySource, String> {
 /// Whether the header is a credential that commands do not keep.
 fn is_dropped(header: &str, replicate: &Replicate) -> bool {
     let configured = replicate.authorize.iter().flat_map(|authorize| &authorize.credential_headers);
-    let mut credentials = configured.map(String::as_str).chain(["authorization", "cookie"]);
+    let mut credentials =
+        configured.chain(&replicate.drop_headers).map(String::as_str).chain(["authorization", "cookie"]);
     credentials.any(|name| name.eq_ignore_ascii_case(header))
         && !replicate.store_headers.iter().any(|name| name.eq_ignore_ascii_case(header))
 }

@@ -2,7 +2,7 @@
 
 use std::future::{poll_fn, ready};
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, TcpStream as StdStream};
+use std::net::TcpStream as StdStream;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,12 +16,11 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use crate::app::loopback::{self, Origin};
 use crate::util::observed_stream::{Observed, Observer};
 
-/// Connect timeout. The application is on localhost, so a slower connect means that it is not accepting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout. A server may close an idle connection just as a request is sent, leaving the delivery in
 /// doubt.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,6 +48,7 @@ pub(super) struct Connection {
     /// Nothing has been sent since the socket was last seen open.
     found_open: bool,
     responded: bool,
+    pub(super) origin: Origin,
 }
 
 /// Boxed, because a connection moves into and out of the future of each delivery.
@@ -82,8 +82,8 @@ pub(super) enum Failure {
 impl Connection {
     /// Connects to a port on localhost. Fails with [`ErrorKind::TimedOut`] if the server is too busy to
     /// accept.
-    pub(super) async fn open(port: u16) -> io::Result<Self> {
-        let stream = connect(port).await?;
+    pub(super) async fn open(port: u16, origin: Origin) -> io::Result<Self> {
+        let stream = loopback::connect(port, origin).await?;
         let written = Arc::new(AtomicBool::new(false));
         let stream = stream.into_std()?;
         let probe = stream.try_clone()?;
@@ -101,7 +101,16 @@ impl Connection {
             last_used: now,
             found_open: true,
             responded: false,
+            origin,
         })
+    }
+
+    /// Replaces this connection with one from `origin`. Returns `None` unless this one is still open afterward, which shows
+    /// that both lead to the same instance of the application.
+    pub(super) async fn reopen(mut self, port: u16, origin: Origin) -> Option<Self> {
+        let other = Self::open(port, origin).await.ok()?;
+        self.found_open = false;
+        self.usable().await.then_some(other)
     }
 
     /// Whether the connection is still open and within its idle timeout.
@@ -178,28 +187,6 @@ async fn drive<F: Future>(driver: &mut Option<Driver>, future: F) -> F::Output {
         future.as_mut().poll(context)
     })
     .await
-}
-
-pub(super) async fn connect(port: u16) -> io::Result<TcpStream> {
-    let stream = match timeout(CONNECT_TIMEOUT, dial(port)).await {
-        Ok(stream) => stream?,
-        Err(_) => {
-            let message = format!("no connection within {CONNECT_TIMEOUT:?}");
-            return Err(io::Error::new(ErrorKind::TimedOut, message));
-        }
-    };
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-/// Tries IPv4, then IPv6, because some applications listen only on IPv6.
-async fn dial(port: u16) -> io::Result<TcpStream> {
-    match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
-        Err(refused) if refused.kind() == ErrorKind::ConnectionRefused => {
-            TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.map_err(|_| refused)
-        }
-        result => result,
-    }
 }
 
 pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {

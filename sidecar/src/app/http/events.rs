@@ -80,7 +80,7 @@ impl Serialize for Event<'_> {
 
 fn add_request<M: SerializeMap>(event: &mut M, request: &Request) -> Result<(), M::Error> {
     let headers: Vec<_> =
-        request.headers.iter().map(|(name, value)| (name, String::from_utf8_lossy(value))).collect();
+        request.client_headers().map(|(name, value)| (name, String::from_utf8_lossy(value))).collect();
     event.serialize_entry(name::METHOD, &request.method)?;
     event.serialize_entry(name::TARGET, &request.target)?;
     event.serialize_entry("decreeheaders", &serde_json::to_string(&headers).map_err(ser::Error::custom)?)

@@ -14,6 +14,7 @@ use super::connection::{Connection, Failure};
 use super::settings::Settings;
 use super::tls::TlsDetector;
 use crate::app::HealthError;
+use crate::app::loopback::Origin;
 
 /// Timeout for the health check's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,7 +49,8 @@ async fn request(
     replay_header: Option<HeaderValue>,
 ) -> Result<(), HealthError> {
     let port = settings.port;
-    let mut connection = Connection::open(port).await.map_err(|error| connect_error(port, &error))?;
+    let mut connection =
+        Connection::open(port, Origin::Sidecar).await.map_err(|error| connect_error(port, &error))?;
     let Some(path) = &settings.health_path else { return Ok(()) };
     let unhealthy = |detail| HealthError::Unhealthy { detail };
     let mut request = Request::new(Full::new(Bytes::new()));

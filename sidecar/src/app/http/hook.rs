@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::connection::{Connection, Failure};
 use super::health::connect_error;
+use crate::app::loopback::Origin;
 use crate::app::{Delivery, HealthError};
 use crate::hook::Installed;
 
@@ -168,7 +169,8 @@ async fn probe(
     other: Option<&str>,
     limit: Duration,
 ) -> Result<HeaderMap, HealthError> {
-    let mut connection = Connection::open(port).await.map_err(|error| connect_error(port, &error))?;
+    let mut connection =
+        Connection::open(port, Origin::Sidecar).await.map_err(|error| connect_error(port, &error))?;
     let other = other.map(|process| format!(" {process}")).unwrap_or_default();
     let request = Request::get(PROBE_PATH)
         .header(HOST, format!("127.0.0.1:{port}"))

@@ -108,10 +108,12 @@ impl LiveResponse {
         matches!(*self.body.0.borrow(), State::Receiving(_))
     }
 
-    /// Whether this responds to a command with the content and the credentials of `command`.
+    /// Whether this responds to a command with the content, the credentials and the caller of `command`.
     pub(crate) fn is_for(&self, command: &Command) -> bool {
         self.fingerprint == command.fingerprint()
             && self.credentials == request_summary::credentials_hash(command)
+            && request_summary::recorded_caller(&self.head)
+                .is_none_or(|owner| Some(owner) == request_summary::caller(command))
     }
 }
 

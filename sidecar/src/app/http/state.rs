@@ -18,9 +18,10 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connection::{self, describe};
+use super::connection::describe;
 use super::hook::{HookClient, sensitive};
 use super::settings::Settings;
+use crate::app::loopback::{self, Origin};
 
 /// Timeout for importing a state, which is far slower than a command.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -78,7 +79,8 @@ pub(crate) fn is_missing_route(error: &str) -> bool {
 impl StateConnection {
     pub(super) async fn open(settings: Settings, hook: &HookClient) -> Result<Self, String> {
         let failed = |error: &dyn std::fmt::Display| format!("cannot connect to the application: {error}");
-        let stream = connection::connect(settings.port).await.map_err(|error| failed(&error))?;
+        let stream =
+            loopback::connect(settings.port, Origin::Sidecar).await.map_err(|error| failed(&error))?;
         let (sender, driver) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
         Ok(Self {

@@ -9,7 +9,7 @@ use decree_tls::unverified;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::connection;
+use crate::app::loopback::{self, Origin};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -34,7 +34,7 @@ impl TlsDetector {
             return false;
         }
         let config = unverified();
-        let Ok(stream) = connection::connect(port).await else { return false };
+        let Ok(stream) = loopback::connect(port, Origin::Sidecar).await else { return false };
         let Ok(config) = config else { return false };
         let name = IpAddr::from(Ipv4Addr::LOCALHOST).into();
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);

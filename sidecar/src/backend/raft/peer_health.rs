@@ -12,6 +12,7 @@ use super::RaftLog;
 use super::peers::Target;
 use super::peers::client::PeerClient;
 use super::types::{Member, MemberId};
+use crate::protocol::rank::{Rank, Ranked};
 
 const PATH: &str = "/v1/health";
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,6 +23,7 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct PeerHealth {
     /// The agent's class, if the agent is ready, lacks no write and stores the group's commits.
     pub(crate) serves_class: Option<String>,
+    pub(crate) rank: Rank,
     /// The member's current sync time, unless it is unfit to lead.
     pub(crate) sync_micros: Option<u64>,
 }
@@ -38,12 +40,13 @@ pub(super) async fn query(peers: &PeerClient, log: &RaftLog, id: MemberId, membe
     response.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default()
 }
 
-/// Finds another member that serves `class`. The `previous` result is asked first, so that a lasting fault costs one
+/// Finds another member that serves `class`, and ranks before the `own` agent. The `previous` result is asked first, so that a lasting fault costs one
 /// request at a time in a group of any size.
 pub(crate) async fn find_substitute(
     peers: &PeerClient,
     log: &RaftLog,
     class: &str,
+    own: Ranked<'_>,
     previous: Option<MemberId>,
 ) -> Option<MemberId> {
     // A member that is cut off learns of new members only from the operator.
@@ -52,7 +55,8 @@ pub(crate) async fn find_substitute(
     others.remove(&log.id());
     let ask = |(id, member): (MemberId, Member)| async move {
         let health = query(peers, log, id, &member).await;
-        (health.serves_class.as_deref() == Some(class)).then_some(id)
+        let other = Ranked { rank: health.rank, pod: &member.agent };
+        (health.serves_class.as_deref() == Some(class) && other < own).then_some(id)
     };
     if let Some(previous) = previous.and_then(|id| others.remove_entry(&id))
         && let Some(id) = ask(previous).await
@@ -69,8 +73,11 @@ mod tests {
 
     #[test]
     fn the_encoding_is_stable_and_tolerates_other_releases() {
-        let health = PeerHealth { serves_class: Some("a".into()), sync_micros: Some(7) };
-        assert_eq!(serde_json::to_string(&health).unwrap(), r#"{"servesClass":"a","syncMicros":7}"#);
+        let health = PeerHealth { serves_class: Some("a".into()), rank: Rank::Tied, sync_micros: Some(7) };
+        assert_eq!(
+            serde_json::to_string(&health).unwrap(),
+            r#"{"servesClass":"a","rank":"tied","syncMicros":7}"#
+        );
         assert_eq!(serde_json::from_str::<PeerHealth>(r#"{"later":1}"#).unwrap(), PeerHealth::default());
     }
 }

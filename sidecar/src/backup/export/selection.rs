@@ -321,6 +321,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
         Content::Behind {}
         | Content::Ballot(_)
         | Content::KeepsUp(_)
+        | Content::Serves(_)
         | Content::Comparison(_)
         | Content::SnapshotRejected { .. }
         | Content::Pacing(_)

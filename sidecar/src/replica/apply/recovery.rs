@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ApplyLoop;
-use crate::app::instance::verdict::{Recovery, plan_recovery, verdict};
+use crate::app::instance::verdict::{RecordedState, Recovery, Verdict, plan_recovery, verdict};
 use crate::replica::checks::limiter;
 use crate::replica::diagnosis;
 use crate::replica::halt::{Halt, LostEntries, POLL_INTERVAL, sleep_or_stop};
@@ -148,26 +148,28 @@ impl ApplyLoop {
     /// Waits until the application's state is known or a new instance can be rebuilt.
     async fn wait_until_known(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
         loop {
-            let (why, remediation) = match self.plan() {
+            let recorded = self.context.state.recorded();
+            let verdict = verdict(&recorded, &self.context.state.observe());
+            let (trouble, remediation) = match self.plan(&recorded, verdict.clone()) {
+                _ if self.context.options.is_state_undeclared && matches!(verdict, Verdict::New(_)) => {
+                    (diagnosis::state_undeclared(), None)
+                }
                 Recovery::GoOn => {
                     self.halts.update(|halts| halts.unknown = None);
                     return Ok(());
                 }
                 Recovery::Rebuild(why) => return self.start_rebuild(&why).await,
-                Recovery::Wait(why) => (why, None),
-                Recovery::Call(remediation, why) => (why, Some(remediation)),
+                Recovery::Wait(why) => (diagnosis::state_unknown(&why, None), None),
+                Recovery::Call(call, why) => (diagnosis::state_unknown(&why, Some(call)), Some(call)),
             };
             self.halts.set_waiting(None);
-            self.halts
-                .update(|halts| halts.set_unknown(diagnosis::state_unknown(&why, remediation), remediation));
+            self.halts.update(|halts| halts.set_unknown(trouble, remediation));
             sleep_or_stop(stop, INSTANCE_CHECK_INTERVAL).await?;
         }
     }
 
-    fn plan(&self) -> Recovery {
-        let recorded = self.context.state.recorded();
-        let observation = self.context.state.observe();
-        match (plan_recovery(verdict(&recorded, &observation), self.context.config.restart), recorded.lost) {
+    fn plan(&self, recorded: &RecordedState, verdict: Verdict) -> Recovery {
+        match (plan_recovery(verdict, self.context.config.restart), recorded.lost.clone()) {
             // The volume is reset only before the application starts.
             (Recovery::GoOn, Some(why)) | (Recovery::Rebuild(why), _)
                 if self.context.is_volume_released() =>

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use decree_wire::comparison::{AnsweredCommand, Responses};
+use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
+use crate::protocol::rank::Rank;
 use crate::replica::state::ReplicaState;
 
 /// The replica's part of the history.
@@ -46,6 +48,25 @@ impl HistoryView<'_> {
     /// Whether the application is [disputed](crate::replica::dispute), so that it may not speak for its class alone.
     pub(crate) fn is_disputed(&self) -> bool {
         self.state.status.read().findings.is_disputed
+    }
+
+    /// What the comparisons with the other agents say about the application.
+    pub(crate) fn rank(&self) -> Rank {
+        let findings = &self.state.status.read().findings;
+        if findings.is_outvoted {
+            Rank::Outvoted
+        } else if findings.is_disputed {
+            Rank::Tied
+        } else {
+            Rank::Sound
+        }
+    }
+
+    /// Whether the application is outvoted, or its dispute has lasted long enough to be reported. The agents of a majority
+    /// are briefly disputed too.
+    pub(crate) fn has_diverged(&self) -> bool {
+        let findings = &self.state.status.read().findings;
+        findings.is_outvoted || findings.has_warning(reason::DISPUTED)
     }
 
     /// The last commands that the current application instance has answered, oldest first.

@@ -75,6 +75,10 @@ pub(super) fn wire(
             order_file: document.order_file.clone(),
             restore_before: document.restore_before,
             starts_now: document.start_now.contains(&class.name),
+            // On Kubernetes, the operator knows from the pod's volumes.
+            is_state_undeclared: document.group.as_ref().is_some_and(|group| group.fixed.is_some())
+                && !locations.state_in_memory
+                && locations.volume.is_none(),
             scale: features.scale.clone(),
             buffers: agent.buffers().clone(),
         },

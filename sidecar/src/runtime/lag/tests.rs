@@ -18,6 +18,7 @@ use crate::config::Config;
 use crate::config::watcher::State;
 use crate::log::memory::MemoryLog;
 use crate::log::{Log, NewEntry};
+use crate::protocol::note::Comparison;
 use crate::protocol::note::HistoryRecord;
 use crate::runtime::bootstrap::{Dependencies, LiveConfig, open};
 use crate::telemetry::metrics::Metrics;
@@ -149,4 +150,26 @@ async fn an_agent_that_lacks_a_write_is_unready_only_while_another_has_every_wri
     })
     .await;
     assert!(!first.agent.can_substitute() && !second.agent.can_substitute());
+}
+
+#[tokio::test]
+async fn in_a_tie_the_first_agent_serves_and_then_the_next() {
+    let log = new_log().await;
+    let mut pods = Vec::new();
+    for name in ["a-0", "a-1", "a-2"] {
+        pods.push(Pod::start(name, &log).await);
+    }
+    // No agent has this digest, and none appends a vote that would overrule it.
+    let position = log.append(&NewEntry::Command(Command::default())).await.unwrap();
+    let content =
+        Content::Comparison(Comparison { position, vote: "0badbeef".into(), asks: false, check: None });
+    log.append(&Note { agent: "gone".into(), class: CLASS.into(), content }.entry()).await.unwrap();
+    let withdrawn = |pods: &[Pod]| pods.iter().map(|pod| pod.agent.withdrawn().is_some()).collect::<Vec<_>>();
+    until("only the first serves", || {
+        assert!(!withdrawn(&pods)[0]);
+        withdrawn(&pods) == [false, true, true]
+    })
+    .await;
+    pods.remove(0);
+    until("only the second serves", || withdrawn(&pods) == [false, true]).await;
 }

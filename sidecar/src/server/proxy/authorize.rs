@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
+use bytes::Bytes;
 use decree_kafka::Tls;
-use decree_wire::command::Command;
 use decree_wire::document::proxy::Authorize;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header};
@@ -134,13 +134,14 @@ pub(super) fn remove_identity(settings: &Authorize, headers: &mut HeaderMap) {
     remove_if(headers, |sent| settings.identity_headers.iter().any(|name| is_same_header(sent, name)));
 }
 
-/// Adds the identity from the endpoint's `response` to an allowed command.
-pub(super) fn apply_identity(settings: &Authorize, response: &HeaderMap, command: &mut Command) {
-    let Some(request) = &mut command.request else { return };
+/// The identity headers in the endpoint's `response`.
+pub(super) fn identity(settings: &Authorize, response: &HeaderMap) -> Vec<(String, Bytes)> {
+    let mut identity = Vec::new();
     for name in settings.identity_headers.iter().map(|name| name.to_ascii_lowercase()) {
         let values = response.get_all(&name).iter();
-        request.headers.extend(values.map(|value| (name.clone(), value.as_bytes().to_vec().into())));
+        identity.extend(values.map(|value| (name.clone(), Bytes::copy_from_slice(value.as_bytes()))));
     }
+    identity
 }
 
 #[cfg(test)]

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use decree_wire::attributes::header::DROPPED_HEADERS;
+use bytes::Bytes;
+use decree_wire::attributes::header::{CALLER, DROPPED_HEADERS};
 use decree_wire::command::Command;
 use decree_wire::document::proxy::Proxy as Settings;
+use decree_wire::level::LogCapability;
 use decree_wire::record::{MAX_OWN_HEADER_BYTES, MAX_TARGET};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
+use http::{HeaderValue, Method, StatusCode, Version};
 use tokio::sync::oneshot;
 
 use super::authorize::{self, Decision};
@@ -18,7 +20,8 @@ use super::pool::Destination;
 use super::relay::Accepted;
 use super::relayed::Relayed;
 use super::{
-    Proxy, capture, cors, credentials, denial, enrichments, forward, forwarded_for, streamed, upgrade,
+    Proxy, caller, capture, cors, credentials, enrichments, forward, forwarded_for, refusal, streamed,
+    upgrade,
 };
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
@@ -36,6 +39,10 @@ const ASSURED_HEADER_BYTES: usize = 12 << 10;
 /// What a record's own limit on headers must also cover, such as the ID and the trace context.
 const ATTRIBUTE_BYTES: usize = 3 << 10;
 const SIZE_ADVICE: &str = "raise agents[].replicate.maxBodySize (at most 16Mi), or send less data";
+
+/// A request's [caller].
+#[derive(Clone)]
+struct Caller(Bytes);
 
 impl Proxy {
     pub(super) async fn order(
@@ -73,12 +80,15 @@ impl Proxy {
             Ok(subject) => subject,
             Err(refusal) => return Ok(cors::refusal(refusal.into_response())),
         };
-        let mut identity = HeaderMap::new();
+        let mut identity = Vec::new();
+        if let Some((jwt, subject)) = jwt.zip(subject) {
+            identity.push((jwt.settings.header().to_ascii_lowercase(), subject.into_bytes().into()));
+        }
         if let Some(endpoint) = &settings.authorize {
             let tls = self.agent.config_updates().borrow().credentials.authorize_tls.clone();
             let to = Destination::of(&engine);
             match self.authorizer.check(endpoint, &tls, &self.forward, &to, &parts).await? {
-                Decision::Allow(headers) => identity = headers,
+                Decision::Allow(headers) => identity.extend(authorize::identity(endpoint, &headers)),
                 Decision::Deny(response) => return Ok(cors::refusal(response)),
             }
         }
@@ -91,13 +101,19 @@ impl Proxy {
         self.agent.accepts(ProposalListener::Service)?;
         let mut command = capture::capture(&parts, buffered.bytes.clone(), &self.agent.deliver_headers())?;
         let capture_settings = self.agent.features().capture_settings();
-        let dropped = credentials::remove(&mut command, settings, &capture_settings);
-        if let Some(endpoint) = &settings.authorize {
-            authorize::apply_identity(endpoint, &identity, &mut command);
+        let policy = credentials::Policy { proxy: settings, capture: &capture_settings };
+        let refuse =
+            |names: Vec<_>| refusal::with_credentials(&self.agent, parts.method.as_str(), &parts.uri, &names);
+        let dropped = policy.apply(&mut command).map_err(refuse)?;
+        let key = self.agent.features().api_access().and_then(|access| access.secret());
+        let caller = caller::of(&identity, &parts.headers, policy, key.as_ref().map_or(&[], |key| key));
+        if let Some(request) = &mut command.request {
+            request.headers.append(&mut identity);
+            if engine.replica.log().has(LogCapability::Callers) {
+                request.headers.push((CALLER.into(), caller.clone()));
+            }
         }
-        if let (Some(jwt), Some(subject), Some(request)) = (jwt, subject, &mut command.request) {
-            request.headers.push((jwt.settings.header().to_ascii_lowercase(), subject.into_bytes().into()));
-        }
+        parts.extensions.insert(Caller(caller));
         let limit = settings.max_body();
         headers_fit(&command, limit)?;
         let selected =
@@ -111,12 +127,7 @@ impl Proxy {
         );
         let mut response = self.propose(engine, &parts, command, buffered, enricher, limit).await?;
         let status = response.status();
-        // With `authorize`, the application is not meant to get cookies, so a mere suspicion is not reported.
-        let is_unchecked = settings.authorize.is_none() && jwt.is_none();
-        let may_need_cookie = is_unchecked && dropped.iter().any(|name| name == "cookie");
-        let is_denied = denial::is_explicit(status)
-            || may_need_cookie && denial::suggests_missing_cookie(&parts.headers, status, response.headers());
-        if is_denied && !dropped.is_empty() {
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) && !dropped.is_empty() {
             let traffic = &self.agent.features().traffic;
             traffic.denied_without_credentials(
                 &parts.method,
@@ -125,13 +136,9 @@ impl Proxy {
                 &dropped,
                 &capture_settings,
             );
-            if status.is_client_error()
-                && let Ok(names) = HeaderValue::try_from(dropped.join(", "))
-            {
+            if let Ok(names) = HeaderValue::try_from(dropped.join(", ")) {
                 response.headers_mut().insert(DROPPED_HEADERS, names);
             }
-        } else if is_unchecked && !dropped.is_empty() {
-            self.agent.features().traffic.record_unchecked(dropped);
         }
         Ok(response)
     }
@@ -168,11 +175,12 @@ impl Proxy {
         // With HTTP/1.0, a client cannot tell an aborted body from a complete one.
         let on_stream = (parts.version != Version::HTTP_10).then_some(on_stream);
         let committed = parts.extensions.get::<Relayed>().and_then(|relayed| relayed.committed);
+        let caller = parts.extensions.get::<Caller>().map(|caller| caller.0.clone());
         let issuer = Issuer::new(&self.agent, &engine, parts);
         let mut proposal = Box::pin(async move {
             let uses_reserve = buffered.uses_reserve;
             let mut proxied =
-                Proxied { on_stream, committed, is_retry: false, has_default_wait, uses_reserve };
+                Proxied { on_stream, committed, caller, is_retry: false, has_default_wait, uses_reserve };
             let enrich = enricher.as_mut().map(|enricher| enricher as _);
             let result =
                 engine.proposer.propose_up_to::<Problem>(limit, command, wait, &mut proxied, enrich).await;

@@ -3,29 +3,25 @@
 //! An open connection cannot move to another application instance. The listening socket is therefore checked once
 //! for each connection, and each instance gets its own pool.
 
-use std::convert::Infallible;
-use std::future::{Ready, ready};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::BoxError;
 use axum::body::Body;
+use decree_wire::level::LogCapability;
 use futures::future::BoxFuture;
 use http::uri::Authority;
 use http::{HeaderValue, Uri};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tower::Service;
-use tower::util::{ServiceFn, service_fn};
 
 use crate::agent::Engine;
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::app::loopback::{self, Origin};
 use crate::server::file_budget::FileBudget;
 use crate::server::listener::HEAD_BYTES;
 
@@ -33,8 +29,6 @@ use crate::server::listener::HEAD_BYTES;
 const MAX_HEADERS: usize = 256;
 /// As many connections may be idle as requests may be in flight, or every burst would reconnect.
 const MAX_IDLE: usize = FileBudget::FULL.requests;
-/// Connect timeout. A connection to localhost succeeds immediately or not at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout for pooled connections; closing can take up to twice as long. It is short because servers may
 /// close an idle connection just as a request is sent, and some serve no other client while one is open.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -48,13 +42,15 @@ pub(super) struct Destination {
     /// The hook's header, if only one process of that instance may get the request.
     pub(super) guard: Option<HeaderValue>,
     detector: Arc<dyn InstanceDetector>,
+    origin: Origin,
 }
 
 impl Destination {
     pub(super) fn of(Engine { port, replica, .. }: &Engine) -> Self {
         let instance = replica.recorded_instance();
         let guard = instance.as_ref().and_then(|instance| replica.read_guard(instance));
-        Self { port: *port, instance, guard, detector: replica.detector() }
+        let origin = Origin::new(replica.log().has(LogCapability::Callers));
+        Self { port: *port, instance, guard, detector: replica.detector(), origin }
     }
 }
 
@@ -65,7 +61,7 @@ pub(super) struct Pools(Mutex<Option<Arc<Pool>>>);
 impl Pools {
     pub(super) fn get(&self, to: &Destination) -> Arc<Pool> {
         let mut latest = self.0.lock();
-        latest.take_if(|pool| pool.instance != to.instance);
+        latest.take_if(|pool| pool.instance != to.instance || pool.origin != to.origin);
         Arc::clone(latest.get_or_insert_with(|| Arc::new(Pool::new(to))))
     }
 }
@@ -74,6 +70,7 @@ impl Pools {
 #[derive(Debug)]
 pub(super) struct Pool {
     instance: Option<InstanceId>,
+    origin: Origin,
     pub(super) authority: Authority,
     pub(super) http1: Client<Connector, Body>,
     /// For gRPC.
@@ -82,15 +79,12 @@ pub(super) struct Pool {
 
 impl Pool {
     fn new(to: &Destination) -> Self {
-        let mut tcp = HttpConnector::new_with_resolver(service_fn(localhost as fn(Name) -> _));
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        tcp.set_nodelay(true);
-        let connector = Connector { tcp, to: Arc::new(to.clone()) };
+        let connector = Connector(Arc::new(to.clone()));
         let http2 = Client::builder(TokioExecutor::new()).http2_only(true).build(connector.clone());
         let http1 = http1_builder().build(connector);
         let authority =
             format!("localhost:{}", to.port).parse().expect("a host and a port are a valid authority");
-        Self { instance: to.instance.clone(), authority, http1, http2 }
+        Self { instance: to.instance.clone(), origin: to.origin, authority, http1, http2 }
     }
 }
 
@@ -105,39 +99,27 @@ pub(super) fn http1_builder() -> Builder {
         .clone()
 }
 
-/// Resolves to the IPv4 and then the IPv6 loopback address. Some applications listen only on IPv6.
-type Localhost = ServiceFn<fn(Name) -> Ready<Result<std::array::IntoIter<SocketAddr, 2>, Infallible>>>;
-
-fn localhost(_: Name) -> Ready<Result<std::array::IntoIter<SocketAddr, 2>, Infallible>> {
-    ready(Ok([(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()].into_iter()))
-}
-
-/// Opens connections, and fails if they may lead to another instance than the destination's.
 #[derive(Clone, Debug)]
-pub(super) struct Connector {
-    tcp: HttpConnector<Localhost>,
-    to: Arc<Destination>,
-}
+pub(super) struct Connector(Arc<Destination>);
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<TcpStream>;
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.tcp.poll_ready(cx).map_err(Into::into)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let connecting = self.tcp.call(uri);
-        let to = Arc::clone(&self.to);
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let to = Arc::clone(&self.0);
         Box::pin(async move {
-            let stream = connecting.await?;
+            let stream = loopback::connect(to.port, to.origin).await?;
             // The instance was listening before the connect. If it still is, it has accepted this connection.
             if to.instance.is_some() && to.detector.current()? != to.instance {
                 return Err("another application instance is listening".into());
             }
-            Ok(stream)
+            Ok(TokioIo::new(stream))
         })
     }
 }

@@ -18,6 +18,8 @@ use crate::util::METHOD_OVERRIDES;
 
 /// The method override parameter in a query string or form body.
 const METHOD_PARAMETER: &str = "_method";
+/// The methods that change nothing, according to the IANA's registry.
+const SAFE_METHODS: [&str; 8] = ["GET", "HEAD", "OPTIONS", "TRACE", "PROPFIND", "REPORT", "SEARCH", "QUERY"];
 
 /// Whether the request is a form whose path matches a rule. Its body could override the method with any other, but
 /// routing happens before the body is read.
@@ -27,18 +29,70 @@ pub(super) fn matches_as_form(rules: &[Rule], method: &Method, uri: &Uri, header
 }
 
 /// Whether a rule matches the request's path, and its method or an override in its query or headers.
-pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
-    let mut methods: Vec<_> = query_values(uri, METHOD_PARAMETER).collect();
+pub(super) fn matches<'a>(
+    rules: impl IntoIterator<Item = &'a Rule>,
+    method: &Method,
+    uri: &Uri,
+    headers: &HeaderMap,
+) -> bool {
+    let mut methods: Vec<_> = overrides(uri, headers).collect();
     if method == Method::HEAD {
         // Most frameworks run the GET handler for HEAD and drop the body.
         methods.push(Method::GET.to_string());
     }
-    let overrides = headers.iter().filter(|(name, _)| METHOD_OVERRIDES.contains(&name.as_str()));
-    methods.extend(overrides.filter_map(|(_, value)| value.to_str().ok()).map(str::to_owned));
     let all = || methods.iter().map(String::as_str).chain([method.as_str()]);
-    let has_method =
-        |rule: &&Rule| rule.methods.iter().any(|m| all().any(|candidate| m.eq_ignore_ascii_case(candidate)));
-    matches_path(rules.iter().filter(has_method), uri)
+    matches_path(rules.into_iter().filter(|rule| all().any(|candidate| has_method(rule, candidate))), uri)
+}
+
+/// The longest entry of `passThrough` that certainly covers the request.
+pub(super) fn passing<'a>(
+    entries: &'a [Rule],
+    method: &Method,
+    uri: &Uri,
+    headers: &HeaderMap,
+) -> Option<&'a Rule> {
+    let covers = |entry: &&Rule| {
+        has_method(entry, method.as_str())
+            && surely_matches_path(entry, uri)
+            && !overrides_method(uri, headers)
+    };
+    entries.iter().filter(covers).max_by_key(|entry| entry.path_prefix.len())
+}
+
+/// The method that makes a request without a rule a write, if it has one.
+///
+/// A class in which no rule names POST uses that method for queries, as OPA does. So do the enrichments that call one of
+/// `enrichment_paths`.
+pub(super) fn unmatched_write(
+    rules: &[Rule],
+    enrichment_paths: &[String],
+    method: &Method,
+    uri: &Uri,
+    headers: &HeaderMap,
+) -> Option<String> {
+    let is_write = |method: &String| match method.as_str() {
+        "POST" => {
+            rules.iter().any(|rule| has_method(rule, "POST"))
+                && enrichment_paths.iter().all(|path| path != uri.path())
+        }
+        other => !SAFE_METHODS.contains(&other),
+    };
+    let is_method = |name: &String| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'-')
+    };
+    let methods = overrides(uri, headers).filter(is_method).chain([method.to_string()]);
+    methods.map(|method| method.to_ascii_uppercase()).find(is_write)
+}
+
+fn has_method(rule: &Rule, method: &str) -> bool {
+    rule.methods.iter().any(|listed| listed.eq_ignore_ascii_case(method))
+}
+
+/// The methods that the request's query and headers ask for.
+fn overrides(uri: &Uri, headers: &HeaderMap) -> impl Iterator<Item = String> {
+    let overriding = headers.iter().filter(|(name, _)| METHOD_OVERRIDES.contains(&name.as_str()));
+    let of_headers = overriding.filter_map(|(_, value)| value.to_str().ok()).map(str::to_owned);
+    query_values(uri, METHOD_PARAMETER).chain(of_headers)
 }
 
 /// Whether the request asks to be treated as another method.

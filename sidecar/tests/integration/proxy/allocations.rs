@@ -65,10 +65,14 @@ fn a_write_and_a_read_stay_within_their_allocation_budgets() {
     let counts = folder.path().join("counts");
     fs::write(&counts, [0; 16]).unwrap();
     let application = Router::new().fallback(async |_body: String| StatusCode::NO_CONTENT);
-    let proxied = Proxied::start_with(application, &json!({}), |member| {
-        member.environment.push(("LD_PRELOAD", library.display().to_string()));
-        member.environment.push(("ALLOCATION_COUNTS", counts.display().to_string()));
-    });
+    let proxied = Proxied::start_with(
+        application,
+        &json!({"passThrough": [{"methods": ["POST"], "pathPrefix": "/r"}]}),
+        |member| {
+            member.environment.push(("LD_PRELOAD", library.display().to_string()));
+            member.environment.push(("ALLOCATION_COUNTS", counts.display().to_string()));
+        },
+    );
     let stream = TcpStream::connect(proxied.member().proxy()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut connection = BufReader::new(stream);

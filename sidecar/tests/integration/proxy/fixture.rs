@@ -37,6 +37,13 @@ impl Proxied {
         Self { members: members.running(), _application: server }
     }
 
+    /// Kills the sidecar, and waits until the next one is ready.
+    pub(super) fn restart(&mut self) {
+        self.members.kill();
+        self.members.start();
+        self.members.until_ready();
+    }
+
     pub(super) fn member(&self) -> &Member {
         &self.members.all[0]
     }

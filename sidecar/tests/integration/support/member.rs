@@ -311,7 +311,7 @@ impl Member {
             .env("DECREE_POD_UID", uid)
             .env("DECREE_NAMESPACE", namespace)
             .env("DECREE_CLASS", "a")
-            .env("DECREE_RESTART", "Container")
+            .env("DECREE_STATE_IN_MEMORY", "true")
             // Covers both thread layouts, whatever the number of cores.
             .env("DECREE_PROXY_THREADS", if self.pod.ends_with('1') { "2" } else { "0" })
             .env("DECREE_LOG", std::env::var("DECREE_LOG").unwrap_or_else(|_| "warn".into()))

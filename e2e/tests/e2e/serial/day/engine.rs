@@ -26,7 +26,7 @@ pub(super) fn install(namespace: &Namespace, backend: Backend, mebibytes: u64, s
     fs::write(cli.file("deployment.yaml"), deployment(image.name(), mebibytes).to_string())?;
     fs::write(cli.file("engine.yaml"), engine(services).to_string())?;
     // Without the pin, a slow machine pauses long enough for the warning `SnapshotPauseLong`.
-    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --handover --pin-sqlite")?;
+    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --handover --pin-sqlite --start-empty")?;
     if backend == Backend::Kafka {
         namespace.start_s3()?;
         let path = cli.file("decree/engine.yaml");

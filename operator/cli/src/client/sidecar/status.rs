@@ -42,9 +42,6 @@ pub(crate) struct Status {
     pub(crate) rollout: Option<RolloutReport>,
     #[serde(rename = "withoutKey")]
     pub(crate) without_key: Vec<WithoutKey>,
-    /// The headers that were removed from commands whose status showed no denial.
-    #[serde(rename = "uncheckedCredentials")]
-    pub(crate) unchecked_credentials: Vec<String>,
     #[serde(rename = "directCalls")]
     pub(crate) direct_calls: Vec<DirectCall>,
 }
@@ -139,6 +136,11 @@ fn present<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Option<i
 }
 
 impl Status {
+    /// Whether its proxy passes requests on. A withdrawn copy is ready, but answers 503.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.ready && self.troubles.iter().all(|trouble| trouble.reason != reason::WITHDRAWN)
+    }
+
     /// Whether this sidecar process has delivered any.
     pub(crate) fn has_applied_commands(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.counts.applied + replica.counts.rejected > 0)

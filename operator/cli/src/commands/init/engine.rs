@@ -27,17 +27,18 @@ pub(super) fn build(
 ) -> Result<(Object, Vec<Object>)> {
     let mut engine = object(API_VERSION, ENGINE, &input.name);
     if input.engine.is_null() {
-        ensure!(
-            !options.replicate.is_empty(),
-            "pass the requests that change state, as in --replicate 'PUT,DELETE /v1/', or pass --from-dev"
-        );
         // The class has the name that `decree dev` gives it.
-        engine.value["spec"] = json!({"consensusGroup": {"name": input.name}, "agents": [{"class": "app"}]});
+        engine.value["spec"] =
+            json!({"consensusGroup": {"name": input.name}, "agents": [{"class": "app", "replicate": {}}]});
     } else {
         ensure!(options.replicate.is_empty(), "the manifests already have an engine. Leave out --replicate.");
         engine.value.clone_from(&input.engine);
     }
     let spec = &mut engine.value["spec"];
+    if options.adopt {
+        set_default(&mut spec["import"], json!({}));
+        notes.push("The pods wait for `decree import`, and the Services are down until it ends. See docs/how-to/adopt.md.".into());
+    }
     // The flags depend on this: it turns on the state check of the files, and permits --handover.
     if let Some(name) = state_volume {
         spec["agents"][0]["snapshot"] = json!({"volume": {"name": name}});

@@ -7,7 +7,13 @@ use super::options::Options;
 use crate::dev::last_run::LastRun;
 
 /// Returns `options` with the flags of `run`. `has_volume` is whether the workload gives the class a snapshot volume.
-pub(super) fn merge(options: &Options, run: &LastRun, input: &Input, has_volume: bool) -> Result<Options> {
+pub(super) fn merge(
+    options: &Options,
+    run: &LastRun,
+    input: &Input,
+    has_volume: bool,
+    notes: &mut Vec<String>,
+) -> Result<Options> {
     ensure!(
         !run.has_manifest || !input.engine.is_null(),
         "the last run had an engine's manifest or an export. Pass that manifest with -f too."
@@ -21,6 +27,15 @@ pub(super) fn merge(options: &Options, run: &LastRun, input: &Input, has_volume:
     );
     let mut merged = options.clone();
     merged.fields = run.fields_with(&options.fields);
+    if run.stores_usual_credentials {
+        // Without --own-login, that header has a ServiceAccount's token, which is not the application's.
+        merged.fields.store_usual_credentials(if options.own_login { &[] } else { &["Authorization"] });
+        notes.push(
+            "As in decree dev, writes keep their cookies and API keys (storeHeaders), so the log, its snapshots and its \
+             exports hold those. If the application needs none, move them to dropHeaders."
+                .into(),
+        );
+    }
     merged.replicate = run.rules.clone();
     merged.replicate.extend(options.replicate.iter().filter(|rule| !run.rules.contains(rule)).cloned());
     Ok(merged)

@@ -63,6 +63,14 @@ pub(crate) struct Options {
     /// `--store-header` too.
     #[arg(long, conflicts_with = "writer")]
     pub(super) own_login: bool,
+    /// Keep the data on the workload's claim: the engine waits for its import. See docs/how-to/adopt.md
+    ///
+    /// Sets `import`. A workload with a writable claim needs this or `--start-empty`.
+    #[arg(long)]
+    pub(super) adopt: bool,
+    /// Start without the data on the workload's claim
+    #[arg(long, conflicts_with = "adopt")]
+    pub(super) start_empty: bool,
     /// Add the security context that the restricted Pod Security level needs. Each image needs a numeric user
     /// other than root, or runAsUser
     ///
@@ -79,6 +87,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = ".decree")]
     pub(super) from_dev: Option<PathBuf>,
     /// Requests that change state, as methods and a path prefix: 'PUT,DELETE /v1/'. Repeat it for several rules
+    /// [default: 'POST,PUT,PATCH,DELETE /']
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     pub(super) replicate: Vec<Rule>,
     #[command(flatten)]

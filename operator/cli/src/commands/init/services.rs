@@ -11,7 +11,7 @@ use crate::manifest::workload::{
     is_service_of, is_tcp, items, pod_labels, pod_spec, port_number, target_port, text,
 };
 
-const PROXY_NOTE: &str = "If the application reads X-Forwarded-For, let it trust one more proxy: the sidecar on 127.0.0.1. \
+const PROXY_NOTE: &str = "If the application reads X-Forwarded-For or X-Forwarded-Proto, let it trust one more proxy: the sidecar on 127.0.0.6. \
     Otherwise, behind an ingress, every client has the ingress's address.";
 
 /// Returns the name of a Service that the operator should create, if the manifests have none for clients.

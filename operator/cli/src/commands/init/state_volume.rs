@@ -1,10 +1,12 @@
 //! Gives each pod its own claim for the application's files. Pods that share one would overwrite each other's state.
 
+use anyhow::{Result, ensure};
 use decree_operator::admission::inject::sidecar::USER;
 use serde_json::{Value, json};
 
 use super::application::Application;
 use super::input::{Input, remove};
+use super::options::Options;
 use super::stateful_set::claim_template;
 use crate::manifest::workload::{has_claim_template, items, items_mut, named, pod_spec, text};
 
@@ -16,16 +18,7 @@ pub(super) fn choose(input: &Input, application: &Application, notes: &mut Vec<S
     if class["snapshot"].is_object() || compacts {
         return None;
     }
-    let mut names = Vec::new();
-    for mount in items(&application.container["volumeMounts"]) {
-        let name = text(&mount["name"]);
-        let is_scratch = items(&class["app"]["scratch"]).contains(&mount["name"]);
-        let is_claim = has_claim_template(&input.workload, name) || shared_claim(input, name).is_some();
-        if is_claim && mount["readOnly"] != true && !is_scratch && !names.contains(&name) {
-            names.push(name);
-        }
-    }
-    match names.as_slice() {
+    match writable_claims(input, application).as_slice() {
         [] => None,
         [name] => {
             notes.push(format!(
@@ -43,6 +36,37 @@ pub(super) fn choose(input: &Input, application: &Application, notes: &mut Vec<S
             None
         }
     }
+}
+
+/// The names of the volumes with a claim that the application may keep its state on.
+fn writable_claims<'a>(input: &Input, application: &'a Application) -> Vec<&'a str> {
+    let scratch = items(&input.engine["spec"]["agents"][0]["app"]["scratch"]);
+    let mut names = Vec::new();
+    for mount in items(&application.container["volumeMounts"]) {
+        let name = text(&mount["name"]);
+        let is_claim = has_claim_template(&input.workload, name) || shared_claim(input, name).is_some();
+        if is_claim
+            && mount["readOnly"] != true
+            && !scratch.contains(&mount["name"])
+            && !names.contains(&name)
+        {
+            names.push(name);
+        }
+    }
+    names
+}
+
+/// Fails unless the user has said what becomes of the data on the application's claims.
+pub(super) fn ensure_decided(input: &Input, application: &Application, options: &Options) -> Result<()> {
+    let claims = writable_claims(input, application);
+    let is_decided = options.adopt || options.start_empty || input.engine["spec"]["import"].is_object();
+    ensure!(
+        claims.is_empty() || is_decided,
+        "the engine's pods would start without the data on volume {}, and its clients would reach those. To keep the \
+         data, pass --adopt and import it. If there is none to keep, pass --start-empty.",
+        claims.join(", ")
+    );
+    Ok(())
 }
 
 /// The sidecar must run as the owner of the files, and an image's own user is not visible in the manifests.

@@ -55,7 +55,6 @@ fn allow(input: &Input, writers: &[String], engine: &mut Value, notes: &mut Vec<
         json!({"jwt": {"audiences": [audience], "subjects": subjects}});
 }
 
-/// Accepts only this finding, so that `deliverHeaders` without `authorize` still fails.
 fn leave_to_application(engine: &mut Value, notes: &mut Vec<String>) {
     let mut reasons = accepted(engine);
     if !reasons.contains(&UNAUTHENTICATED) {
@@ -68,7 +67,7 @@ fn leave_to_application(engine: &mut Value, notes: &mut Vec<String>) {
             .into(),
     );
     let note = if items(&engine["spec"]["agents"][0]["replicate"]["storeHeaders"]).is_empty() {
-        "Writes lose their Cookie and Authorization headers. If the login needs one, run this again with \
+        "Writes with a cookie, Authorization or an API key are refused. If the login needs one, run this again with \
          --store-header NAME."
     } else {
         "The log, its snapshots and its exports hold the credentials in storeHeaders. Protect them accordingly."

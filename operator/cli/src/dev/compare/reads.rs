@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::advice::Source;
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
+use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::render::compare::difference::Place;
@@ -76,7 +77,7 @@ pub(super) async fn run(
         while let Some(read) = next
             && Instant::now() >= resume_at
         {
-            let ready = sample::ready(agents, &statuses.borrow());
+            let ready = sample::select(agents, &statuses.borrow(), Status::is_serving);
             let started = Instant::now();
             if let Err(error) = compare(&read, &ready, &ignored, reports).await {
                 reports.note(format!("some reads are not compared: {error:#}"));

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::report::Finding;
+use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::render::compare::difference::{Difference, Place, between};
@@ -50,10 +51,16 @@ pub(super) struct Sample<'a> {
 }
 
 pub(super) fn ready<'a>(agents: &'a [Agent], statuses: &Statuses) -> Vec<&'a Agent> {
+    select(agents, statuses, |status| status.ready)
+}
+
+pub(super) fn select<'a>(
+    agents: &'a [Agent],
+    statuses: &Statuses,
+    is_wanted: fn(&Status) -> bool,
+) -> Vec<&'a Agent> {
     let all = agents.iter().zip(statuses);
-    all.filter(|(_, status)| status.as_ref().is_some_and(|status| status.ready))
-        .map(|(agent, _)| agent)
-        .collect()
+    all.filter(|(_, status)| status.as_ref().is_some_and(is_wanted)).map(|(agent, _)| agent).collect()
 }
 
 impl Sampler<'_> {

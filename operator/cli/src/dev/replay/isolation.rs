@@ -47,7 +47,7 @@ pub(super) fn isolate(engine: &mut DecisionEngine, options: &Options) {
             volume.pin_sqlite = None;
         }
         if let Some(replicate) = &mut class.replicate {
-            replicate.authorize = None;
+            replicate.authorize = Some(decree_crds::engine::authorize::Authorize::anyone());
             replicate.read_your_writes = None;
             for rule in &mut replicate.rules {
                 rule.enrich.clear();

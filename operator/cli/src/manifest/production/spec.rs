@@ -23,14 +23,14 @@ pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
 fn class(agent: &Agent) -> Vec<Finding> {
     let name = &agent.class;
     let mut findings = Vec::new();
-    if agent.replicate.as_ref().is_some_and(|replicate| replicate.authorize.is_none()) {
+    if agent.replicate.as_ref().is_some_and(|replicate| !replicate.checks_clients()) {
         let fix = "Set replicate.authorize, for example to {jwt: {audiences: [ENGINE], subjects: \
                    [\"system:serviceaccount:NAMESPACE:NAME\"]}}.";
         let message = format!("Anyone who can reach a pod of class {name} can change every replica.");
         findings.push(Finding::failure("WritersUnauthenticated", message, fix));
         if agent.app.deliver_headers.is_some() {
             let message = format!(
-                "Class {name} has deliverHeaders without authorize, so anonymous writes get the application's credentials."
+                "Class {name} has deliverHeaders and admits anyone, so anonymous writes get the application's credentials."
             );
             findings.push(Finding::failure("DeliverHeadersUnprotected", message, fix));
         }

@@ -50,7 +50,7 @@ const HANDOVER_WITH_ISTIO: &str = "class: {rollout: {strategy: Handover}}, \
 const CASES: &str = "
 | {}
 WritersUnauthenticated | {class: {replicate: {authorize: null}}}
-WritersUnauthenticated DeliverHeadersUnprotected | {class: {replicate: {authorize: null}, app: {deliverHeaders: {secret: {name: s}}}}}
+WritersUnauthenticated DeliverHeadersUnprotected | {class: {replicate: {authorize: {jwt: null, anyone: true}}, app: {deliverHeaders: {secret: {name: s}}}}}
 | {class: {app: {deliverHeaders: {secret: {name: s}}}}}
 LocalApiUnrestricted | {engine: {spec: {restrictLocalApi: false}}}
 LocalApiOpened | {class: {localApi: [Commands]}}

@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::{DEPLOYMENT, INIT, VALIDATE, directory_with, written};
+use super::{DEPLOYMENT, VALIDATE, directory_with, written};
 use crate::support::assert_script;
 
+const INIT: &str = "decree init -f in.yaml --replicate 'PUT /v1/' --start-empty";
 const CLAIM: &str = "\
 ---
 apiVersion: v1
@@ -48,6 +49,21 @@ fn a_writable_claim_becomes_one_for_each_pod_and_its_files_are_compared() {
 }
 
 #[test]
+fn the_data_on_a_claim_is_adopted_or_given_up_only_on_request() {
+    let directory = directory_with(&with_claim(""));
+    assert_script(directory.path(), super::INIT, 1, "pass --adopt and import it");
+    assert!(!directory.path().join("decree").exists());
+    assert_script(directory.path(), "decree init -f in.yaml --adopt", 0, "wait for `decree import`");
+    let [_group, _writer, engine] = written(&directory, "engine.yaml");
+    assert_eq!(engine["spec"]["import"], json!({}));
+    let rule = &engine["spec"]["agents"][0]["replicate"]["rules"][0];
+    assert_eq!(
+        (&rule["methods"], &rule["pathPrefix"]),
+        (&json!(["POST", "PUT", "PATCH", "DELETE"]), &json!("/"))
+    );
+}
+
+#[test]
 fn the_manifests_user_is_kept() {
     let manifests =
         with_claim("").replace("      volumes:", "      securityContext: {runAsUser: 7}\n      volumes:");
@@ -60,7 +76,7 @@ fn the_manifests_user_is_kept() {
 #[test]
 fn a_read_only_claim_stays_shared() {
     let directory = directory_with(&with_claim(", readOnly: true"));
-    assert_script(directory.path(), INIT, 0, "FAIL  NoStateCheck");
+    assert_script(directory.path(), super::INIT, 0, "FAIL  NoStateCheck");
     let [set] = written(&directory, "workload.yaml");
     assert_eq!(set["spec"]["template"]["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], "files");
 }

@@ -36,14 +36,10 @@ fn an_own_login_needs_no_token_and_passes_the_checks() {
 fn an_own_login_keeps_annotations_and_does_not_excuse_deliver_headers() {
     let manifests = annotated("{decree.dev/accept-findings: NoStateCheck, example.com/team: shop}")
         .replace("{port: 8000}", "{port: 8000, deliverHeaders: {secret: {name: key}}}");
-    let directory = directory_with(&manifests);
-    assert_script(
-        directory.path(),
-        "decree init -f in.yaml --own-login",
-        0,
-        "FAIL  DeliverHeadersUnprotected",
-    );
-    assert_script(directory.path(), VALIDATE, 1, "FAIL  DeliverHeadersUnprotected");
+    let init = "decree init -f in.yaml --own-login";
+    assert_script(directory_with(&manifests).path(), init, 1, "deliverHeaders gives its credentials");
+    let directory = directory_with(&manifests.replace(", deliverHeaders: {secret: {name: key}}", ""));
+    assert_script(directory.path(), init, 0, "Only the application checks who writes");
     let [_group, engine] = written(&directory, "engine.yaml");
     let expected = json!({
         "decree.dev/accept-findings": "NoStateCheck,WritersUnauthenticated", "example.com/team": "shop",

@@ -114,11 +114,12 @@ mod tests {
         engine
     }
 
-    /// An engine without a status, whose spec names no generator and whose pod has level 22.
+    /// An engine without a status, whose spec names no generator and whose pod and operator have level 22.
     fn in_log(generator: u32, level: u32) -> Fetched {
         let mut last = Settings { level: Some(level), ..engine().settings("cluster") };
         last.classes.get_mut("opa").unwrap().extensions.deterministic.as_mut().unwrap().generator = generator;
         let mut state = with_agents(&[22], with_last_settings(last));
+        state.newest_level = 22;
         let agents = "[{class: opa, app: {port: 80, deterministic: {runtime: Node}}}]";
         state.object.spec.agents = serde_yaml::from_str(agents).unwrap();
         state

@@ -292,6 +292,8 @@ mod tests {
     #[test]
     fn an_engine_without_pods_becomes_read_only_unless_it_has_counters() {
         let mut state = observed(old_log(), &[]);
+        // No pod says that it supports a higher level.
+        let read_only = || Settings { level: Some(decree_wire::OLDEST_WRITTEN_LEVEL), ..read_only() };
         assert_eq!(appended(&plan(&engine(), &state)), Some(read_only()));
         state.object.spec.conflict_free =
             Some(serde_json::from_value(json!({"redis": {"url": "redis://redis"}})).unwrap());

@@ -338,7 +338,7 @@ mod tests {
         let scan = state.read.take();
         assert_eq!(action_names(&reconcile(&state)).last(), Some(&"read"), "after a restart");
         state.read = scan;
-        let raising = reconcile(&with_agents(&[22, 22], state));
+        let raising = reconcile(&with_agents(&[decree_wire::PROTOCOL_LEVEL; 2], state));
         assert_eq!((appended(&raising), raising.alerts), (Some(settings(8)), vec![]));
     }
 

@@ -11,6 +11,7 @@ use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::peer_health::{self, PeerHealth};
 use crate::backend::raft::peers::client::PeerClient;
 use crate::backend::raft::{RaftLog, commit_check, slow_leader};
+use crate::protocol::rank::{Rank, Ranked};
 
 /// The shortest interval between commit checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +29,7 @@ fn report(agent: &Agent) -> PeerHealth {
     let sync_time = agent.member().and_then(LocalMember::log).and_then(slow_leader::offered_sync_time);
     PeerHealth {
         serves_class: agent.class().ok().filter(|_| agent.can_substitute()).map(|class| class.name),
+        rank: agent.ranked().rank,
         sync_micros: sync_time.and_then(|time| u64::try_from(time.as_micros()).ok()),
     }
 }
@@ -45,10 +47,11 @@ async fn check_regularly(agent: &Agent, log: &RaftLog, peers: &PeerClient) {
         let next_check = Instant::now() + CHECK_INTERVAL;
         let check = commit_check::check(log).await;
         let completed_writes = withdrawal.lock().completes_writes();
-        let has_fault = check.is_err() || !completed_writes || agent.missing_write().is_some();
+        let is_stalled = check.is_err() || !completed_writes;
+        let own = if is_stalled { Ranked { rank: Rank::Unfit, ..agent.ranked() } } else { agent.ranked() };
         substitute = match agent.class() {
-            Ok(class) if has_fault && agent.is_applying() => {
-                peer_health::find_substitute(peers, log, &class.name, substitute).await
+            Ok(class) if is_stalled && agent.is_applying() || agent.needs_substitute() => {
+                peer_health::find_substitute(peers, log, &class.name, own, substitute).await
             }
             _ => None,
         };

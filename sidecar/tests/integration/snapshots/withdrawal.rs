@@ -1,0 +1,78 @@
+//! A member whose results may be wrong serves only while no better one can.
+
+use serde_json::json;
+
+use super::fixture::{Stores, enable, endpoints};
+use crate::support::client::request;
+use crate::wait::until;
+
+/// Three members that have applied ten writes.
+fn started(report_divergence: bool) -> Stores {
+    let mut stores = Stores::new(3, |document| enable(document, 1000, &endpoints()));
+    stores.members.extend("reportDivergence", json!(if report_divergence { vec!["a"] } else { vec![] }));
+    stores = stores.running();
+    stores.write(10);
+    stores.until_equal();
+    stores
+}
+
+/// Gives these members another history each, which the next write shows in its response.
+fn diverge(stores: &mut Stores, members: &[usize]) {
+    for n in members {
+        stores.app(*n).state.data.lock().insert("history".into(), "x".repeat(10 + n));
+    }
+    stores.write(1);
+}
+
+/// Waits until exactly these members are ready, and serve reads.
+fn until_serving(stores: &Stores, expected: &[usize]) {
+    until(&format!("only {expected:?} serve"), || {
+        stores.members.all.iter().enumerate().all(|(n, member)| {
+            let serves = request(member.proxy(), "GET", "/data/history", &[], "").status == 200;
+            [serves, member.is_ready()] == [expected.contains(&n); 2]
+        })
+    });
+}
+
+#[test]
+fn an_outvoted_member_serves_only_without_the_others_and_returns_once_it_is_repaired() {
+    let mut stores = started(false);
+    diverge(&mut stores, &[1]);
+    until_serving(&stores, &[0, 2]);
+    let refused = request(stores.members.all[1].proxy(), "POST", "/data/history", &[], "1");
+    assert_eq!((refused.status, &refused.json()["reason"]), (503, &json!("Withdrawn")));
+    stores.write(1);
+    until("it keeps applying", || stores.app(1).data().get("k2") == stores.expected.get("k2"));
+
+    for n in [0, 2] {
+        stores.members.all[n].kill();
+    }
+    until_serving(&stores, &[1]);
+    for n in [0, 2] {
+        stores.members.all[n].start();
+    }
+    until_serving(&stores, &[0, 2]);
+
+    stores.restart_app(1);
+    until_serving(&stores, &[0, 1, 2]);
+    until("no alarm is left", || {
+        (0..3).all(|n| !stores.has_trouble(n, "Withdrawn") && !stores.has_trouble(n, "Disputed"))
+    });
+}
+
+#[test]
+fn in_a_tie_the_first_member_stays_and_then_the_next() {
+    let mut stores = started(false);
+    diverge(&mut stores, &[1, 2]);
+    until_serving(&stores, &[0]);
+    stores.members.all[0].kill();
+    until_serving(&stores, &[1]);
+}
+
+#[test]
+fn a_class_that_only_reports_keeps_its_outvoted_member() {
+    let mut stores = started(true);
+    diverge(&mut stores, &[1]);
+    until("the report", || stores.has_trouble(1, "Disputed"));
+    until_serving(&stores, &[0, 1, 2]);
+}
