@@ -66,7 +66,7 @@ async fn a_stalled_request_body_times_out() {
         let response = exchange(&agent.replicate, half.as_bytes()).await;
         assert_eq!(response.lines().next(), Some(format!("HTTP/1.1 {status}").as_str()), "{response}");
     }
-    assert_eq!(send("PUT", &format!("{}/other", agent.replicate), &[], "x").await.text(), "x");
+    assert_eq!(send("GET", &format!("{}/other", agent.replicate), &[], "x").await.text(), "x");
 }
 
 #[tokio::test]

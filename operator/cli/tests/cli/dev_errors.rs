@@ -52,7 +52,7 @@ fn mistakes_in_the_manifests_are_reported() {
         (
             ENGINE
                 .replace("8000", "8000, deliverHeaders: {secret: {name: token}}")
-                .replace("replicate:\n", "replicate:\n        authorize: {anyone: true}\n"),
+                .replace("replicate:\n", "replicate:\n      authorize: {anyone: true}\n"),
             "Secret token, which is not in",
         ),
         (

@@ -101,8 +101,8 @@ fn the_application_never_sees_the_token_and_a_retry_gets_it_again() {
     assert_eq!([second.body.as_str(), read.body.as_str()], [r#"Some("id=x") None"#; 2]);
     assert_eq!((read.header("set-cookie"), read.header(HEADER)), (None, None));
 
-    assert_eq!(proxied.post("/w", &[key], "").header(HEADER), first.header(HEADER));
-    let late_retry = proxied.post("/w", &[key, ("cookie", cookie_of(&second))], "");
+    assert_eq!(proxied.post("/w", &[key, ("cookie", "id=x")], "").header(HEADER), first.header(HEADER));
+    let late_retry = proxied.post("/w", &[key, ("cookie", &format!("{}; id=x", cookie_of(&second)))], "");
     assert_eq!(late_retry.header(HEADER), second.header(HEADER));
     let stored = proxied.member().call("GET", "/v1/commands/k", "").body;
     assert!(stored.contains("applied") && !stored.contains(HEADER), "{stored}");
