@@ -20,6 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// The short names of the sidecar images of the installed release and of this checkout.
 const OLD: &str = "released-sidecar";
 const NEW: &str = "sidecar";
+const PIN: &str = "decree.dev/max-protocol-level";
 
 /// Runs `test` with the previous release installed.
 fn with_previous_release(test: impl FnOnce(&TestCluster) -> Result<()>) -> Result<()> {
@@ -27,6 +28,12 @@ fn with_previous_release(test: impl FnOnce(&TestCluster) -> Result<()>) -> Resul
     let result = replace_operator(&cluster, Release::PREVIOUS).and_then(|()| test(&cluster));
     // The remaining tests need this checkout's operator, however far the upgrade got.
     result.and(upgrade_operator(&cluster))
+}
+
+/// The upgrade's first step, which keeps a rollback open.
+fn pin(namespace: &Namespace, engine: &str) -> Result<()> {
+    let annotation = format!("{PIN}={}", Release::PREVIOUS.level);
+    namespace.kubectl(&["annotate", "decisionengine", engine, &annotation]).map(drop)
 }
 
 /// Helm returns while an old operator pod may still inject its own sidecar, so this also waits for that pod to exit.

@@ -24,12 +24,14 @@ const NEW: usize = 1;
 fn a_leader_of_either_release_transfers_its_leadership_to_the_other() -> Result<()> {
     let old = Parts::locate()?.released(Release::PREVIOUS).join("decree-sidecar");
     let new = programs()?.join("decree-sidecar");
-    let without_elections = |mut config: Value| {
+    let adjust = |mut config: Value| {
+        config["level"] = json!(Release::PREVIOUS.level);
+        config["group"]["fixed"]["settings"]["level"] = json!(Release::PREVIOUS.level);
         config["group"]["electionTimeoutMs"] = json!(ELECTION_TIMEOUT_MS);
         config
     };
     let runtime = Runtime::new()?;
-    let (group, operator) = runtime.block_on(Group::start_with_learners(&[&old, &new], without_elections))?;
+    let (group, operator) = runtime.block_on(Group::start_with_learners(&[&old, &new], adjust))?;
     let term_of = |member| runtime.block_on(operator.member(member)).map(|member| member.term);
 
     let mut positions = Vec::new();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::subscriptions::{self, events, subscription, wait_events};
 use super::{
-    roll_back_operator, upgrade_in_place, upgrade_operator, wait_log_level, wait_upgraded,
+    pin, roll_back_operator, upgrade_in_place, upgrade_operator, wait_log_level, wait_upgraded,
     with_previous_release,
 };
 use crate::guarantees::handover::clients::Retries;
@@ -55,6 +55,7 @@ fn run(workload: Workload, backend: Backend) -> Result<()> {
 fn upgrade(rollout: &mut fixture::Release<'_>) -> Result<()> {
     let namespace = rollout.namespace;
     let agents = wait_working(rollout, 0)?;
+    pin(namespace, ENGINE)?;
     upgrade_operator(namespace.cluster())?;
     // The new sidecar restores a snapshot of the release.
     namespace.delete_pod(&agents[0].pod)?;

@@ -8,11 +8,11 @@ use decree_e2e::client::Request;
 use decree_e2e::fixtures::agents::status_of;
 use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::fixtures::manifests;
-use decree_wire::PROTOCOL_LEVEL;
+use decree_e2e::parts::Release;
 use decree_wire::hook::DEFAULT_GENERATOR;
 use serde_json::{Value, json};
 
-use super::{OLD, TIMEOUT, ensure_no_alarm, upgrade_operator, wait_log_level, with_previous_release};
+use super::{OLD, PIN, TIMEOUT, ensure_no_alarm, upgrade_operator, wait_log_level, with_previous_release};
 use crate::guarantees::web;
 
 /// An engine that the release creates. Without a generator, its class has keys instead of a hook.
@@ -31,8 +31,9 @@ const PINNED: Engine = Engine { name: "pinned", backend: Backend::Kafka, level: 
 const KEYED: Engine = Engine { name: "keyed", backend: Backend::Raft, level: 13, generator: None };
 const ENGINES: [Engine; 5] = [ON_RAFT, ON_KAFKA, OUTDATED, PINNED, KEYED];
 
+/// The newest level that the pods support. They keep the release's sidecar.
+const NEWEST_LEVEL: u32 = Release::PREVIOUS.level;
 const PENDING: &str = "ProtocolLevelPending";
-const PIN: &str = "decree.dev/max-protocol-level";
 
 #[test]
 #[ignore = "needs a cluster and Python: cargo verify"]
@@ -108,7 +109,7 @@ fn lift_pin(namespace: &Namespace) -> Result<()> {
     wait_log_level(namespace, PINNED.name, PINNED.level)?;
     wait_generator(namespace, PINNED, 5)?;
 
-    annotate(namespace, PINNED, &format!("{PIN}={PROTOCOL_LEVEL}"))?;
+    annotate(namespace, PINNED, &format!("{PIN}={NEWEST_LEVEL}"))?;
     wait_raised(namespace, PINNED, 5)?;
     namespace.wait_engine_reason(PINNED.name, "ProtocolLevelPinned", TIMEOUT)?;
 
@@ -117,7 +118,7 @@ fn lift_pin(namespace: &Namespace) -> Result<()> {
 }
 
 fn accept_keys(namespace: &Namespace) -> Result<()> {
-    let request = format!("decree.dev/protocol-level={PROTOCOL_LEVEL}");
+    let request = format!("decree.dev/protocol-level={NEWEST_LEVEL}");
     namespace.wait_engine_message(KEYED.name, PENDING, &["keys", &request], TIMEOUT)?;
     wait_log_level(namespace, KEYED.name, KEYED.level)?;
     annotate(namespace, KEYED, &request)?;
@@ -151,7 +152,7 @@ fn wait_raised(namespace: &Namespace, engine: Engine, generator: u32) -> Result<
 }
 
 fn wait_newest_level(namespace: &Namespace, engine: Engine) -> Result<()> {
-    wait_log_level(namespace, engine.name, PROTOCOL_LEVEL)?;
+    wait_log_level(namespace, engine.name, NEWEST_LEVEL)?;
     namespace.wait("the end of the wait for a level", TIMEOUT, || {
         let object = namespace.get_json("decisionengine", engine.name)?;
         Ok(status_of(&object, PENDING).is_none().then_some(()))

@@ -15,7 +15,7 @@ use decree_e2e::workload::posting::{Posted, Posting, Tally};
 use serde_json::json;
 
 use super::{
-    TIMEOUT, ensure_no_alarm, is_trimmed, roll_back_operator, upgrade_in_place, upgrade_operator,
+    TIMEOUT, ensure_no_alarm, is_trimmed, pin, roll_back_operator, upgrade_in_place, upgrade_operator,
     wait_upgraded, with_previous_release,
 };
 
@@ -65,6 +65,7 @@ fn roll(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
         let agent = wait_upgraded(namespace, engine, 0)?.remove(0);
         namespace
             .wait("a trimmed log", TIMEOUT, || Ok(is_trimmed(namespace, engine, &agent)?.then_some(())))?;
+        pin(namespace, engine)?;
     }
 
     upgrade_operator(namespace.cluster())?;
