@@ -31,7 +31,7 @@ groups:
     expr: |-
       max by (engine, reason) (
         (
-          (decree_trouble{reason=~"BareAgents|LateCall|LimiterNotRestored|LogConflict|WriteMissing"} and decree_trouble offset 5m)
+          (decree_trouble{reason=~"BareAgents|LateCall|LimiterNotRestored|LogConflict|UnreplicatedWrites|WriteMissing"} and decree_trouble offset 5m)
           or (decree_operator_reason{group="CopiesDiffer", reason!~"Disputed|Diverged|HistoryMismatch|NotDeterministic|NotInjected|StateChanged|Withdrawn"} and decree_operator_reason offset 5m)
         )
       )

@@ -472,7 +472,7 @@ tests:
     values: 1x19 stale
   - series: decree_operator_reason{pod="decree-0", engine="shop/policy", group="NotServing", ready="true", reason="EventsStalled"}
     values: 1x19 stale
-  - series: decree_trouble{namespace="shop", pod="a", engine="shop/policy", reason="LateCall"}
+  - series: decree_trouble{namespace="shop", pod="a", engine="shop/policy", reason="UnreplicatedWrites"}
     values: 1x19 stale
   - series: decree_operator_reason{pod="decree-0", engine="shop/policy", group="DataAtRisk", ready="true", reason="ArchiveStalled"}
     values: 1x19 stale
@@ -494,9 +494,9 @@ tests:
   - alertname: DecreeCopiesDiffer
     eval_time: 7m
     exp_alerts:
-    - exp_labels: {severity: critical, engine: shop/policy, reason: LateCall}
+    - exp_labels: {severity: critical, engine: shop/policy, reason: UnreplicatedWrites}
       exp_annotations:
-        summary: A result of engine shop/policy can be wrong (LateCall).
+        summary: A result of engine shop/policy can be wrong (UnreplicatedWrites).
         runbook: docs/troubleshooting.md#index
   - alertname: DecreeDataAtRisk
     eval_time: 16m

@@ -10,6 +10,8 @@ use super::query::{self, Selector};
 
 /// The labels that the Prometheus Operator gives each target of a PodMonitor or ServiceMonitor.
 const TARGET_LABELS: [&str; 7] = ["job", "instance", "namespace", "pod", "container", "endpoint", "service"];
+/// The reasons that only the previous release's sidecars report. They run beside this release's alerts during an upgrade.
+const PREVIOUS_REASONS: [&str; 1] = ["UnreplicatedWrites"];
 
 #[derive(Debug, Default)]
 pub(super) struct Exported {
@@ -68,7 +70,8 @@ impl Exported {
                 // A value that starts with `$` is a variable of the dashboard.
                 for value in pattern.split('|').filter(|value| !value.starts_with('$')) {
                     let can_occur = ["result", "type", "reason", "group", "ready"].contains(label)
-                        && self.sources.contains(&format!("\"{value}\""));
+                        && (self.sources.contains(&format!("\"{value}\""))
+                            || PREVIOUS_REASONS.contains(&value));
                     ensure!(
                         values.contains(value) || can_occur,
                         "{label} of {metric} never has the value {value}"
