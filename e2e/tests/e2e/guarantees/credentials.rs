@@ -102,7 +102,7 @@ fn a_wrong_ca_is_reported_and_certificate_renewal_needs_no_restart() -> Result<(
             let key = pem(&format!("{file}.key"))?;
             namespace.apply_secret("client", &[(certificate_key, &certificate), (private_key, &key)])
         };
-        let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+        let mut engine = engine_without_client_credentials(namespace);
         engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, MUTUAL_TLS);
         engine["spec"]["kafka"]["tls"] =
             json!({"caSecret": {"name": "ca"}, "clientSecret": {"name": "client"}});
@@ -146,7 +146,7 @@ fn a_wrong_ca_is_reported_and_certificate_renewal_needs_no_restart() -> Result<(
 fn the_operator_and_the_agents_use_oauth_tokens() -> Result<()> {
     TestCluster::of_test()?.in_namespace("oauth", |namespace| {
         let endpoint = TokenEndpoint::start()?;
-        let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+        let mut engine = engine_without_client_credentials(namespace);
         engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, SASL);
         engine["spec"]["kafka"]["sasl"] = json!({
             "mechanism": "OAUTHBEARER",
@@ -172,12 +172,18 @@ fn the_operator_and_the_agents_use_oauth_tokens() -> Result<()> {
 
 /// Applies an engine that authenticates with the Secrets `agents` and `operator`.
 pub(crate) fn apply_engine_with_passwords(namespace: &Namespace) -> Result<()> {
-    let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+    let mut engine = engine_without_client_credentials(namespace);
     let sasl = |secret: &str| json!({"mechanism": "SCRAM-SHA-512", "secret": {"name": secret}});
     engine["spec"]["kafka"]["bootstrapServers"] = servers(namespace, SASL);
     engine["spec"]["kafka"]["sasl"] = sasl("agents");
     engine["spec"]["kafka"]["admin"] = json!({"sasl": sasl("operator")});
     namespace.apply(&engine.to_string()).map(drop)
+}
+
+fn engine_without_client_credentials(namespace: &Namespace) -> Value {
+    let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+    engine["spec"]["agents"][0]["replicate"]["dropHeaders"] = json!(["Authorization"]);
+    engine
 }
 
 fn servers(namespace: &Namespace, port: u16) -> Value {

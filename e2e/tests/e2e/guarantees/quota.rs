@@ -102,6 +102,7 @@ fn engine_from_guide(namespace: &Namespace) -> Result<Value> {
     let mut engine: Value = serde_yaml::from_str(block.context("find the guide's manifest")?.0)?;
     let servers = namespace.cluster().kafka_bootstrap();
     engine["spec"]["kafka"]["bootstrapServers"] = servers.split(',').collect();
+    engine["spec"]["agents"][0]["replicate"]["dropHeaders"] = json!(["Authorization"]);
     Ok(engine)
 }
 
