@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::{Namespace, TestCluster};
-use decree_wire::OLDEST_WRITTEN_LEVEL;
+use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::hook::DEFAULT_GENERATOR;
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ fn gets_the_newest_generator(backend: Backend) -> Result<()> {
 fn a_pin_holds_the_generator_until_it_is_removed() -> Result<()> {
     TestCluster::of_test()?.in_namespace("pinned", |namespace| {
         let mut engine = own_image_engine(namespace)?;
-        engine["metadata"]["annotations"] = json!({MAX_PROTOCOL_LEVEL: OLDEST_WRITTEN_LEVEL.to_string()});
+        engine["metadata"]["annotations"] = json!({MAX_PROTOCOL_LEVEL: PROTOCOL_LEVEL.to_string()});
         engine["spec"]["agents"][0]["app"]["deterministic"]["generator"] = json!(6);
         namespace.apply_on(engine, Backend::Raft)?;
         namespace.apply(&deployment(namespace)?.to_string())?;
