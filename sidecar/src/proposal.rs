@@ -110,7 +110,7 @@ pub(crate) struct Proxied {
     pub(crate) on_stream: OnStream,
     /// Where a retired agent says that it has committed the command.
     pub(crate) committed: Option<Position>,
-    /// The hash that stands for the client. Only the same one gets the outcome of an earlier request.
+    /// The hash that identifies the client. Only the same one gets the outcome of an earlier request.
     pub(crate) caller: Option<bytes::Bytes>,
     /// Set by the proposal if an earlier request had committed the command through this agent.
     pub(crate) is_retry: bool,

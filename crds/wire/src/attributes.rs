@@ -90,7 +90,7 @@ pub mod header {
     pub const ENDED: &str = "decree-ended";
     /// In a record: the class whose sidecar proposed the command. Older sidecars ignore it, unlike an attribute.
     pub const PROPOSER: &str = "decree-proposer";
-    /// Among the stored headers of a client's request, and in its outcome: a hash that stands for the client. Neither
+    /// Among the stored headers of a client's request, and in its outcome: a hash that identifies the client. Neither
     /// clients nor applications receive it.
     pub const CALLER: &str = "decree-caller";
     /// A command's ID, in responses.

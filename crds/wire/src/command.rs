@@ -55,7 +55,7 @@ pub struct Request {
 
 /// Shows the names of the headers, but not their values, which may be credentials.
 impl Request {
-    /// The hash that stands for the client. `None` if Decree made the request, or the log's level records no callers.
+    /// The hash that identifies the client. `None` if Decree made the request, or the log's level records no callers.
     pub fn caller(&self) -> Option<&Bytes> {
         self.headers.iter().find(|(name, _)| name == header::CALLER).map(|(_, value)| value)
     }

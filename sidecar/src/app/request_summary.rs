@@ -36,7 +36,7 @@ pub(crate) fn record(command: &Command, outcome: &mut Outcome) {
     }
 }
 
-/// The hash that stands for the command's client, if it has one.
+/// The hash that identifies the command's client, if it has one.
 pub(crate) fn caller(command: &Command) -> Option<&Bytes> {
     command.request.as_ref()?.caller()
 }

@@ -1,4 +1,4 @@
-//! Computes the hash that stands for a request's client, so that nobody else can fetch its outcome. No I/O.
+//! Computes the hash that identifies a request's client, so that nobody else can fetch its outcome. No I/O.
 //!
 //! The hash is no part of the command's ID. A retry with a refreshed token is therefore never applied again, although it
 //! may count as another caller's.

@@ -1,6 +1,6 @@
 //! Tells an application's cookies from those that analytics, consent banners and load balancers set. No I/O.
 
-/// A final `*` stands for any suffix. No name here may match a session's cookie, such as `_game_session` or
+/// A final `*` matches any suffix. No name here may match a session's cookie, such as `_game_session` or
 /// `AWSELBAuthSessionCookie`.
 const NOT_OF_APPLICATIONS: &str = "\
     _ga _ga_* _gid _gat _gat_* _gac_* _gcl_* __utm* __gads __gpi _fbp _fbc _hj* _pk_* _clck _clsk _uetsid _uetvid \
