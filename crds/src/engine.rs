@@ -191,9 +191,9 @@ pub struct DecisionEngineSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
     /// Limits the sidecar's local API to what each class's application needs; see `agents[].localApi`. All other routes
-    /// require the token in the Secret `decree-ENGINE.api`. Default: false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub restrict_local_api: bool,
+    /// require the token in the Secret `decree-ENGINE.api`. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restrict_local_api: Option<bool>,
     /// What the sidecars do when commands arrive faster than the application applies them. See docs/how-to/quotas.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload: Option<Overload>,
@@ -208,6 +208,11 @@ impl DecisionEngine {
 }
 
 impl DecisionEngineSpec {
+    /// The value of `restrictLocalApi`, or its default.
+    pub fn restricts_local_api(&self) -> bool {
+        self.restrict_local_api.unwrap_or(true)
+    }
+
     /// The bucket that stores the snapshots.
     pub fn bucket(&self) -> Option<Bucket> {
         self.snapshots.as_ref()?.buckets().into_iter().next()

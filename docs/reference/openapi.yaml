@@ -457,13 +457,16 @@ components:
       type: http
       scheme: bearer
       description: |
-        With `spec.restrictLocalApi: true`, only status, barrier, counters, sets, upstreams and drain stay open.
+        Only status, barrier, counters, sets, upstreams and drain are open.
         `agents[].localApi` also opens `/v1/commands` (`Commands`, the default with `apply`) or `/v1/decisions` (`Decisions`).
 
         Every other request needs `Authorization: Bearer TOKEN`, which the `decree` command sends for you. The operator generates
         the key `token` in the Secret `decree-ENGINE.api`. To rotate it, delete that Secret and allow a few minutes.
 
-        The restriction needs no restart. It is in effect once the sidecar's status has `localApiRestricted`.
+        On an open route, `Host` must be an IP address, `localhost` or a name without a dot. Otherwise the request needs the token too,
+        or gets 403 `foreign-host`. That keeps web pages out.
+
+        `spec.restrictLocalApi: false` opens every route. A change needs no restart. The restriction is in effect while the sidecar's status has `localApiRestricted`.
 
   parameters:
     Name: {name: name, in: path, required: true, schema: {type: string}}

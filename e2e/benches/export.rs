@@ -191,7 +191,9 @@ impl Engine {
     fn save_snapshot(&self, bytes: u64) -> Result<Duration> {
         self.session.write("POST", "/", "first", "")?;
         let started = start_timer();
-        let snapshot = Request { method: "POST", path: "/v1/snapshots".into(), ..Request::default() };
+        let headers = vec![("authorization", self.agent.authorization.clone())];
+        let snapshot =
+            Request { method: "POST", path: "/v1/snapshots".into(), headers, ..Request::default() };
         Client::new(format!("http://{}", self.agent.api)).send_acknowledged(&snapshot, TIMEOUT)?;
         wait::until("a snapshot", TIMEOUT, || {
             let saved = self.agent.status()?["snapshots"]["newest"]["bytes"].as_u64();

@@ -233,10 +233,19 @@ fn helm_of(cluster: &TestCluster, profile: &str, extra: &[String], progress: &Pr
     })
 }
 
+/// Upgrades only the CRDs, which is the first half of an upgrade.
+pub fn crds(cluster: &TestCluster) -> Result<()> {
+    install_chart(cluster, "decree-crds", &workspace().join("charts/decree-crds"), &[])
+}
+
 fn install_charts(cluster: &TestCluster, charts: &Path, values: &[String]) -> Result<()> {
-    let [crds, decree] = ["decree-crds", "decree"].map(|name| charts.join(name).display().to_string());
+    install_chart(cluster, "decree-crds", &charts.join("decree-crds"), &[])?;
+    install_chart(cluster, RELEASE, &charts.join("decree"), values)
+}
+
+fn install_chart(cluster: &TestCluster, release: &str, chart: &Path, values: &[String]) -> Result<()> {
+    let chart = chart.display().to_string();
     let options = ["--namespace", NAMESPACE, "--create-namespace", "--wait", "--timeout", "180s"];
-    cluster.helm(&[&["upgrade", "--install", "decree-crds", &crds][..], &options].concat())?;
     let set: Vec<&str> = values.iter().flat_map(|value| ["--set", value.as_str()]).collect();
-    cluster.helm(&[&["upgrade", "--install", RELEASE, &decree][..], &options, &set].concat()).map(drop)
+    cluster.helm(&[&["upgrade", "--install", release, &chart][..], &options, &set].concat()).map(drop)
 }

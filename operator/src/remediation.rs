@@ -7,7 +7,8 @@
 //! | heartbeats | `lag`, `slow_pods` | Agents to restart because they do not keep up with the log |
 //! | pods, heartbeats, workloads | `rollout` | Evictions of inactive agents, which let a rollout finish |
 //! | pods | [`uninjected`] | Labeled pods without a sidecar |
-//! | budgets, policies | [`protection`] | PodDisruptionBudgets and NetworkPolicies to apply or delete |
+//! | budgets | [`protection`] | PodDisruptionBudgets to apply or delete |
+//! | policies | `isolation` | NetworkPolicies to apply or delete |
 //! | the group | [`crate::backend::raft::disruption`] | How many agents may be unavailable at once |
 //! | Services | [`bypass`] | Services that bypass the log |
 //! | pods, heartbeats | [`outdated`] | Pods that need a restart to pick up a change |
@@ -23,6 +24,7 @@ pub mod detector;
 pub(crate) mod divergence;
 pub mod evict;
 pub mod history;
+pub(crate) mod isolation;
 pub(crate) mod lag;
 pub mod mirror_stalls;
 pub mod outdated;

@@ -35,6 +35,7 @@ use crate::backend::raft::name::GroupName;
 use crate::controller::cache::acls::AclChecker;
 use crate::controller::cache::engines::EngineCache;
 use crate::controller::cache::groups;
+use crate::controller::cache::plugin_policies::PluginPolicies;
 use crate::controller::cache::quotas::QuotaScheduler;
 use crate::controller::cache::secrets::Secrets;
 use crate::controller::cache::sidecar_configs::SidecarConfigCache;
@@ -166,6 +167,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
         evictor: Evictor::new(webhook_config.certs.operator_namespace.clone()).await?,
         installed: webhook_config.sidecar(sidecar_image.clone()),
         secrets: Secrets::default(),
+        plugin_policies: PluginPolicies::default(),
         documents: SidecarConfigCache::default(),
         notes: EngineCache::default(),
         rights: acl_checker,

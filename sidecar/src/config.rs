@@ -12,6 +12,7 @@ pub(crate) mod api_access;
 pub mod credentials;
 pub(crate) mod import;
 pub(crate) mod signing_key;
+mod standalone;
 pub mod watcher;
 
 /// Settings that are fixed at process start.

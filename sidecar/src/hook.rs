@@ -16,6 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use decree_wire::entropy::EntropyKey;
 use decree_wire::hook::{DIRECTORY, JAVA_JAR, Runtime};
 
 pub use java::java_jar;
@@ -33,8 +34,11 @@ const ADDRESSES: &str = "addresses";
 const STATUS: &str = "status";
 /// The report in [`STATUS`]: empty, or the reason why the hook cannot run.
 const LOADED: &str = "loaded";
-/// The list in [`STATUS`] of the files that commands have written.
-const WRITTEN: &str = "written";
+/// The list in [`STATUS`] of the writes that the hook has refused.
+const REFUSED: &str = "refused";
+/// The log's start-up seed, and what the file holds until that is known.
+const SEED: &str = "seed";
+const UNKNOWN_SEED: &[u8] = b"?";
 /// How many characters of the reason in [`LOADED`] a message quotes.
 const REASON_LENGTH: usize = 500;
 
@@ -66,6 +70,8 @@ pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
     for prefix in [warnings::PREFIX, direct_calls::PREFIX] {
         status_files::clear(&directory.join(STATUS), prefix);
     }
+    // The log may be another one than in the last run.
+    replace_file(&directory.join(SEED), UNKNOWN_SEED)?;
     if !directory.join(HANDLERS).try_exists()? {
         replace_file(&directory.join(HANDLERS), &vec![0; table::FILE_BYTES])?;
     }
@@ -89,9 +95,14 @@ pub fn uninstall(run: &Path) -> io::Result<()> {
     }
 }
 
-/// Where the hook in `run` lists the files that commands write. See [`decree_wire::hook`].
-pub fn written_list(run: &Path) -> PathBuf {
-    run.join(DIRECTORY).join(STATUS).join(WRITTEN)
+/// Where the hook in `run` lists the writes that it has refused. See [`decree_wire::hook`].
+pub fn refused_list(run: &Path) -> PathBuf {
+    run.join(DIRECTORY).join(STATUS).join(REFUSED)
+}
+
+/// Whether an application with the hook in `run` may still be waiting for the log's start-up seed.
+pub fn awaits_seed(run: &Path) -> bool {
+    fs::read(run.join(DIRECTORY).join(SEED)).is_ok_and(|content| content == UNKNOWN_SEED)
 }
 
 /// Tells the hook in `run`, if there is one, where this agent's proxy listens. `pod_ip` is the pod's own address.
@@ -152,6 +163,11 @@ impl Installed {
 
     pub(crate) fn token(&self) -> &str {
         &self.token
+    }
+
+    /// Lets the application's start-up continue. `seed` is `None` if the log has none.
+    pub(crate) fn publish_seed(&self, seed: Option<&EntropyKey>) -> io::Result<()> {
+        replace_file(&self.directory.join(SEED), seed.map(EntropyKey::to_hex).unwrap_or_default().as_bytes())
     }
 
     pub(crate) fn worker_file(&self) -> PathBuf {

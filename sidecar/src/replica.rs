@@ -47,6 +47,7 @@ pub(crate) mod ports;
 mod restore;
 mod resume;
 mod schema;
+mod startup_seed;
 mod state;
 mod status;
 #[cfg(test)]
@@ -72,7 +73,7 @@ pub use handle::Handle;
 pub(crate) use handle::history_writer::HistoryWriter;
 pub(crate) use handle::journal_reader::JournalReader;
 pub use journal::Error;
-pub(crate) use journal::owner::invalidate_journals;
+pub(crate) use journal::owner::{has_journal, invalidate_journals};
 pub(crate) use journal::transfer::decode_window_record;
 pub(crate) use journal::{Journal, crash, fuzz};
 use monitor::Monitor;
@@ -81,6 +82,7 @@ pub(crate) use ports::state_endpoints::{StateEndpoints, StateTransfer};
 pub(crate) use ports::streams::Streams;
 pub(crate) use schema::ApplyResult;
 pub use schema::Tally;
+use startup_seed::StartupSeed;
 pub(crate) use state::read_gate::PrefixGuard;
 pub use status::progress::{ApplicationHealth, Counts, Progress};
 pub use status::resolution::{KnownCommand, Resolution};
@@ -92,6 +94,7 @@ pub use wiring::Wiring;
 pub struct Replica {
     apply_loop: ApplyLoop,
     monitor: Monitor,
+    startup_seed: Option<StartupSeed>,
 }
 
 impl Replica {
@@ -112,6 +115,7 @@ impl Replica {
         tokio::select! {
             biased;
             failed = monitor => failed,
+            never = Box::pin(startup_seed::run(self.startup_seed)) => never,
             ended = Box::pin(self.apply_loop.run(stop)) => ended,
         }
     }

@@ -505,7 +505,7 @@ spec:
                       type: string
                     localApi:
                       description: |-
-                        Requires `spec.restrictLocalApi`. Lists what the application may use without a token, besides the
+                        Lists the routes of the local API that the application may use without a token, besides the
                         status, barriers, counters, sets and upstreams. Commands: propose and look up commands, without
                         `authorize`. Decisions: stream the whole log. Default: Commands with `apply`, and neither with
                         `replicate`.
@@ -747,7 +747,9 @@ spec:
                             Creates a NetworkPolicy that blocks the application's port from outside the pod, so that requests
                             cannot bypass the log. Requires a network plugin that enforces policies. The policy allows all other
                             ports, so it is not created if one of your own policies already selects the agents; the
-                            `IsolationMissing` condition reports this. Default: false.
+                            `IsolationMissing` condition reports this. Default: true, unless a network plugin's own kind of policy may select
+                            the agents.
+                          nullable: true
                           type: boolean
                         maxBodySize:
                           description: |-
@@ -1053,9 +1055,9 @@ spec:
                         initialState:
                           description: |-
                             Where the pods of a new engine get their state. EachPod: every pod starts with an empty state. FirstPod: one
-                            pod starts, and the others restore its snapshot. Use it if the application creates secrets, seed rows or
-                            timestamps at its first start. FirstPod requires the class's `snapshot`, cannot be combined with `startAt:
-                            Now`, and has an effect only when the engine is created. Default: EachPod.
+                            pod starts, and the others restore its snapshot, so that secrets, seed rows and timestamps of the first start are
+                            equal. FirstPod requires the class's `snapshot`, cannot be combined with `startAt: Now`, and has an effect only when
+                            the engine is created. Default: FirstPod where it is possible.
                           enum:
                           - EachPod
                           - FirstPod
@@ -2446,7 +2448,8 @@ spec:
               restrictLocalApi:
                 description: |-
                   Limits the sidecar's local API to what each class's application needs; see `agents[].localApi`. All other routes
-                  require the token in the Secret `decree-ENGINE.api`. Default: false.
+                  require the token in the Secret `decree-ENGINE.api`. Default: true.
+                nullable: true
                 type: boolean
               schedules:
                 description: |-

@@ -47,6 +47,13 @@
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch, delete]
+# Detect the network plugins' own policies, which those policies must not loosen.
+- apiGroups: [cilium.io]
+  resources: [ciliumnetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.projectcalico.org, projectcalico.org, crd.antrea.io]
+  resources: [networkpolicies]
+  verbs: [list]
 # Manage each engine's Services and detect others that bypass the log.
 - apiGroups: [""]
   resources: [services]

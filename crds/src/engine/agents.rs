@@ -69,7 +69,7 @@ pub struct Agent {
     /// Where in the log the class starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<StartAt>,
-    /// Requires `spec.restrictLocalApi`. Lists what the application may use without a token, besides the
+    /// Lists the routes of the local API that the application may use without a token, besides the
     /// status, barriers, counters, sets and upstreams. Commands: propose and look up commands, without
     /// `authorize`. Decisions: stream the whole log. Default: Commands with `apply`, and neither with
     /// `replicate`.
@@ -79,9 +79,9 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Whether `replicate.isolate` or `apply.isolate` is set.
+    /// Whether the application's port is to be closed, which is the default with `replicate`.
     pub fn isolates(&self) -> bool {
-        self.replicate.as_ref().is_some_and(|replicate| replicate.isolate)
+        self.replicate.as_ref().is_some_and(|replicate| replicate.isolate.unwrap_or(true))
             || self.apply.as_ref().is_some_and(|apply| apply.isolate)
     }
 
@@ -110,9 +110,12 @@ impl Agent {
         self.rollout.as_ref().filter(|rollout| rollout.strategy == Strategy::Handover)
     }
 
-    /// Whether `rollout.initialState` is `FirstPod`.
+    /// Whether `rollout.initialState` is `FirstPod`, which is the default wherever it is valid.
     pub fn shares_first_start(&self) -> bool {
-        self.rollout.as_ref().is_some_and(|rollout| rollout.initial_state == Some(InitialState::FirstPod))
+        match self.rollout.as_ref().and_then(|rollout| rollout.initial_state) {
+            Some(chosen) => chosen == InitialState::FirstPod,
+            None => self.snapshot.is_some() && !self.starts_now(),
+        }
     }
 }
 
@@ -358,9 +361,10 @@ pub struct Replicate {
     /// Creates a NetworkPolicy that blocks the application's port from outside the pod, so that requests
     /// cannot bypass the log. Requires a network plugin that enforces policies. The policy allows all other
     /// ports, so it is not created if one of your own policies already selects the agents; the
-    /// `IsolationMissing` condition reports this. Default: false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub isolate: bool,
+    /// `IsolationMissing` condition reports this. Default: true, unless a network plugin's own kind of policy may select
+    /// the agents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolate: Option<bool>,
     /// Checks the client's credentials before a request is ordered. Set exactly one of `path` and `url`, which
     /// name a forward-auth endpoint, `jwt` and `anyone`. Default: every request is ordered. See
     /// docs/reference/http-api.md#authorization.

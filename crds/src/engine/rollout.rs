@@ -43,9 +43,9 @@ pub enum Strategy {
 }
 
 /// Where the pods of a new engine get their state. EachPod: every pod starts with an empty state. FirstPod: one
-/// pod starts, and the others restore its snapshot. Use it if the application creates secrets, seed rows or
-/// timestamps at its first start. FirstPod requires the class's `snapshot`, cannot be combined with `startAt:
-/// Now`, and has an effect only when the engine is created. Default: EachPod.
+/// pod starts, and the others restore its snapshot, so that secrets, seed rows and timestamps of the first start are
+/// equal. FirstPod requires the class's `snapshot`, cannot be combined with `startAt: Now`, and has an effect only when
+/// the engine is created. Default: FirstPod where it is possible.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InitialState {
     /// Each application creates its own.

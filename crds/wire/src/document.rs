@@ -151,6 +151,12 @@ pub struct Document {
     /// Set if the local API is restricted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub local_api: Option<LocalApi>,
+    /// With static membership, the local API is restricted unless this is `false`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub restrict_local_api: Option<bool>,
+    /// With static membership, the classes that do not share their first start by default.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub each_pod: Vec<String>,
     /// The upstreams that take routed calls for any origin, because a flag has replaced their URL. Set only by `decree dev`.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub stand_ins: Vec<String>,
@@ -421,7 +427,7 @@ impl Document {
         group.or(self.kafka.as_ref().map(Order::Kafka)).or(self.pulsar.as_ref().map(Order::Pulsar))
     }
 
-    /// Returns the names of all files that the configuration references.
+    /// Returns the names of all files that the configuration references. [`local_api::TOKEN_FILE`] needs no reference.
     pub fn files(&self) -> impl Iterator<Item = &String> {
         let tls = self.kafka.iter().filter_map(|kafka| kafka.tls.as_ref()).flat_map(Tls::files);
         let sasl = self.kafka.iter().filter_map(|kafka| kafka.sasl.as_ref());
@@ -451,7 +457,6 @@ impl Document {
             .chain(self.upstream_headers.values())
             .chain(self.upstream_egress.values().filter_map(Egress::access_key))
             .chain(self.webhooks.values().flat_map(|webhook| &webhook.signing_secret))
-            .chain(self.local_api.iter().flat_map(|api| &api.token))
     }
 
     /// Returns whether `settings` from a log belong to this engine and cluster.

@@ -29,6 +29,11 @@ impl EntropyKey {
         Self(key)
     }
 
+    /// The key itself, as 64 hexadecimal digits.
+    pub fn to_hex(&self) -> String {
+        hex::encode(self.0)
+    }
+
     /// The entropy of the command at `position`, as 64 hexadecimal digits. This derivation is a stored format.
     pub fn entropy(&self, incarnation: &Incarnation, position: Position) -> String {
         #[expect(clippy::missing_panics_doc, reason = "HMAC accepts a key of any length")]
@@ -47,7 +52,7 @@ impl fmt::Debug for EntropyKey {
 
 impl Serialize for EntropyKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&hex::encode(self.0))
+        serializer.serialize_str(&self.to_hex())
     }
 }
 

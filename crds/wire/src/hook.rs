@@ -125,12 +125,19 @@
 //! minute, and tracks at most 32 addresses. Reporting never fails or changes a command, and uses neither its entropy nor
 //! its clock. The sidecar leaves out its own addresses and the accepted ones, and reports the rest for an hour.
 //!
-//! # Written files
+//! # The start-up seed
 //!
-//! If [`REPORT_WRITES_VARIABLE`] is set, the hook appends the line `METHOD PATH ABSOLUTE_FILE` to `status/written` for each
-//! file that a command opens for writing or renames to. `METHOD` and `PATH` are the command's. A process lists each file
-//! once, and at most 256. It skips names with a newline, `/dev`, `/proc`, the hook's own files, bytecode caches, and what
-//! logging libraries write.
+//! The values of start-up and of imports derive from the 64 hexadecimal digits in the file `seed`. An empty or missing
+//! file means that the log has no seed, so they follow a public sequence. The file holds `?` until the sidecar has read
+//! the log. A hook reads it once, at the first such draw, and waits while it holds `?`. After ten minutes the process exits.
+//!
+//! # Shared files
+//!
+//! [`WRITABLE_VARIABLE`] holds a regular expression, which ignores case. Before a command opens a file for writing or
+//! renames one, the hook looks for a match in its absolute path, and then in that path with links resolved. Without one,
+//! it appends the line `METHOD PATH RESOLVED_FILE` to `status/refused`, and blocks until `decree dev` ends the process. The
+//! command thus has no outcome, and the next run applies it. `METHOD` and `PATH` are the command's. What logging libraries
+//! write is left alone. The Python hook also checks SQLite's statements.
 
 use std::fmt;
 use std::str::FromStr;
@@ -158,8 +165,8 @@ pub const DEFAULT_GENERATOR: u32 = GENERATOR_7;
 pub const DIRECTORY: &str = "hook";
 /// The application's environment variable with the addresses that lead to its own class, such as its Service's.
 pub const ADDRESSES_VARIABLE: &str = "DECREE_CLASS_ADDRESSES";
-/// The application's environment variable that makes the hook list the files that commands write. Only `decree dev` sets it.
-pub const REPORT_WRITES_VARIABLE: &str = "DECREE_REPORT_WRITES";
+/// The application's environment variable that limits the files that commands write. Only `decree dev` sets it.
+pub const WRITABLE_VARIABLE: &str = "DECREE_WRITABLE";
 /// The header of a delivery with the local API's address and the command's routes.
 pub const ROUTES_HEADER: &str = "decree-hook-routes";
 /// The header of a routed call with the origin that the application named.
@@ -314,7 +321,7 @@ impl Runtime {
 }
 
 /// The JVM splits its options at white space. It understands both kinds of quotes, but no escapes.
-fn quote_for_jvm(option: String) -> String {
+pub fn quote_for_jvm(option: String) -> String {
     if option.contains(|character: char| character.is_whitespace() || matches!(character, '"' | '\'')) {
         format!("\"{}\"", option.replace('"', r#""'"'""#))
     } else {

@@ -66,6 +66,8 @@ pub enum LogCapability {
     /// A client's request names its [caller](crate::attributes::header::CALLER), who alone gets its outcome. It reaches the
     /// application from the clients' loopback address.
     Callers,
+    /// Settings can have a [seed](crate::settings::Settings::startup_seed) for the values of start-up.
+    StartupSeed,
 }
 
 impl LogCapability {
@@ -85,7 +87,7 @@ impl LogCapability {
             Self::ConfirmedResyncs | Self::RefusalChecks | Self::Generator5 => 20,
             Self::Pacing | Self::UnhashedIndexes | Self::DefaultQueue | Self::Generator6 => 21,
             Self::BatchedCallNotes | Self::UnhashedComments | Self::Generator7 => 22,
-            Self::Callers => 23,
+            Self::Callers | Self::StartupSeed => 23,
         }
     }
 

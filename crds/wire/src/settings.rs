@@ -45,6 +45,10 @@ pub struct Settings {
     /// Makes the outcomes of later commands into events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<EventSettings>,
+    /// The seed of the values that applications draw at [start-up](crate::hook#the-start-up-seed). Every entry has a new
+    /// one from [`LogCapability::StartupSeed`] on, but a replica keeps that of the log's first settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup_seed: Option<EntropyKey>,
     /// Deduplication limits.
     pub dedup: Dedup,
     /// Per-class settings, by class name.
@@ -129,9 +133,10 @@ impl Settings {
         }
     }
 
-    /// These settings as they are appended: with a new entropy key, which all deterministic classes share.
+    /// These settings as they are appended: with a new entropy key, which all deterministic classes share, and a seed.
     #[must_use]
     pub fn with_new_key(mut self) -> Self {
+        self.startup_seed = self.has(LogCapability::StartupSeed).then(EntropyKey::random);
         let mut key = None;
         for hook in self.classes.values_mut().filter_map(|class| class.extensions.deterministic.as_mut()) {
             hook.key = Some(key.get_or_insert_with(EntropyKey::random).clone());
@@ -139,9 +144,10 @@ impl Settings {
         self
     }
 
-    /// These settings as they are shown, and compared with a spec: without the entropy key.
+    /// These settings as they are shown, and compared with a spec: without the entropy key and the seed.
     #[must_use]
     pub fn without_key(mut self) -> Self {
+        self.startup_seed = None;
         for hook in self.classes.values_mut().filter_map(|class| class.extensions.deterministic.as_mut()) {
             hook.key = None;
         }

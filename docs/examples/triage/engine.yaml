@@ -21,7 +21,6 @@ spec:
       - methods: [POST]
         pathPrefix: /tickets
         enrich: [{into: /match, upstream: model, path: /classify, defaultJson: "null"}]
-      isolate: true
       readYourWrites: true
       authorize: {jwt: {audiences: [triage.support], subjects: ["system:serviceaccount:support:triage-writer"]}}
   - class: model
@@ -34,9 +33,7 @@ spec:
       - methods: [POST]
         pathPrefix: /examples
         enrich: [{into: /vector, upstream: model, path: /embed}]
-      isolate: true
       readYourWrites: true
       authorize: {jwt: {audiences: [triage.support], subjects: ["system:serviceaccount:support:triage-writer"]}}
-  restrictLocalApi: true
   snapshots: {retain: 168h}
   sidecar: {volume: {name: decree}}

@@ -101,8 +101,7 @@ impl Engine {
     }
 
     fn add_handover(&mut self) -> Result<()> {
-        let activation = u32::try_from(self.handovers.len() + 1)?;
-        let pauses = hand_over(&self.session, &mut self.writer, activation);
+        let pauses = hand_over(&self.session, &mut self.writer);
         self.handovers.push(pauses.with_context(|| self.session.output())?);
         Ok(())
     }
@@ -172,7 +171,12 @@ struct Pauses {
     slowest: Duration,
 }
 
-fn hand_over(session: &Session, writer: &mut Writer, activation: u32) -> Result<Pauses> {
+fn hand_over(session: &Session, writer: &mut Writer) -> Result<Pauses> {
+    let read_active = || -> Result<_> {
+        let (agent, _) = session.settled()?.pop().context("find an agent")?;
+        Ok(serde_json::from_value::<RolloutReport>(agent.status()?["rollout"].take())?.active)
+    };
+    let before = read_active()?;
     let printed = session.output().len();
     let deadline = Instant::now() + TIMEOUT;
     let mut writes = Vec::new();
@@ -183,9 +187,8 @@ fn hand_over(session: &Session, writer: &mut Writer, activation: u32) -> Result<
         writes.push((writer.append(1)?.position()?, started.elapsed()));
         std::thread::sleep(PACE);
     }
-    let (agent, _) = session.settled()?.pop().context("find an agent")?;
-    let active = serde_json::from_value::<RolloutReport>(agent.status()?["rollout"].take())?.active;
-    ensure!(active.number == activation, "{active:?} after {activation} handovers");
+    let active = read_active()?;
+    ensure!(active.number == before.number + 1, "{active:?} after {before:?}");
     let around = writes
         .windows(2)
         .find(|pair| pair[1].0 >= active.first.0)

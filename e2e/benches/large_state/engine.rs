@@ -78,7 +78,10 @@ impl Engine {
     /// Returns the snapshot's position, once every agent has it.
     pub(crate) fn take_snapshot(&self) -> Result<u64> {
         let agent = self.session.agents()?.pop().context("find an agent")?;
-        let mut response = client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty()?;
+        let mut response = client()
+            .post(format!("http://{}/v1/snapshots", agent.api))
+            .header("authorization", &agent.authorization)
+            .send_empty()?;
         let body: Value = response.body_mut().read_json()?;
         self.wait_for_snapshot(
             body["position"].as_u64().with_context(|| format!("ask for a snapshot: {body}"))?,

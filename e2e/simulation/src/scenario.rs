@@ -387,6 +387,7 @@ impl Scenario {
             ((*name).to_owned(), settings)
         });
         Settings {
+            startup_seed: None,
             engine: Self::engine(),
             cluster: CLUSTER.into(),
             version: None,

@@ -6,6 +6,7 @@ mod backtest;
 mod browser;
 mod django;
 mod erase;
+mod forwarded;
 mod handlers;
 mod hooks;
 pub(crate) mod java;
@@ -125,7 +126,13 @@ fn readers(session: &Session) -> Result<Vec<Client>> {
 /// Takes a snapshot, kills the second agent's application, and waits until its successor has restored the snapshot.
 fn restore_second_agent(session: &Session) -> Result<()> {
     let (victim, _) = session.settled()?.remove(1);
-    let accepted = send(&format!("http://{}", victim.api), "POST", "/v1/snapshots", &[], "")?;
+    let accepted = send(
+        &format!("http://{}", victim.api),
+        "POST",
+        "/v1/snapshots",
+        &[("authorization", &victim.authorization)],
+        "",
+    )?;
     let wanted = Some(
         serde_json::from_str::<Value>(&accepted.body)?["position"].as_u64().context("find the position")?,
     );

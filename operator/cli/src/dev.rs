@@ -70,6 +70,7 @@ mod subscriptions;
 mod supervisor;
 mod upstream;
 mod upstream_flags;
+mod writable;
 
 use agent::Agent;
 use class::Class;
@@ -340,7 +341,7 @@ async fn supervise(
     let keep_agent = async |(agent, class): (&Agent, &Class<'_>)| {
         let _stop_all = stop.clone().drop_guard();
         let addresses = class.agents.iter().map(|agent| agent.proxy).chain([class.front]).collect();
-        let supervisor = Supervisor::new(agent, class.launch, start_timeout, options.verbose);
+        let supervisor = Supervisor::new(agent, class.launch, options);
         supervisor.with_class_addresses(addresses).run(stop).await
     };
     let keep_agents = async {

@@ -3,6 +3,7 @@
 pub mod acls;
 pub mod engines;
 pub mod groups;
+pub(crate) mod plugin_policies;
 pub(crate) mod quotas;
 pub mod secrets;
 pub mod sidecar_configs;

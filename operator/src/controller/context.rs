@@ -16,6 +16,7 @@ use tokio::sync::{OnceCell, mpsc};
 use super::cache::acls::AclChecker;
 use super::cache::engines::EngineCache;
 use super::cache::groups::GroupCache;
+use super::cache::plugin_policies::PluginPolicies;
 use super::cache::quotas::QuotaScheduler;
 use super::cache::secrets::Secrets;
 use super::cache::sidecar_configs::SidecarConfigCache;
@@ -54,6 +55,8 @@ pub struct Context {
     pub leads: Leadership,
     /// Cache of the Secrets that engine specs reference.
     pub secrets: Secrets,
+    /// Cache of the network plugins' own policies.
+    pub(crate) plugin_policies: PluginPolicies,
     /// Cache of the sidecar configuration Secrets.
     pub documents: SidecarConfigCache,
     /// Per-engine reconcile cache.

@@ -10,11 +10,11 @@ pub(super) fn render(spec: &DecisionEngineSpec) -> Option<LocalApi> {
     let classes = |routes: LocalRoutes| -> Vec<String> {
         spec.agents.iter().filter(|agent| allows(agent, routes)).map(|agent| agent.class.clone()).collect()
     };
-    let mut api = spec.restrict_local_api.then(LocalApi::default)?;
-    api.token = Some(TOKEN_FILE.into());
-    api.commands = classes(LocalRoutes::Commands);
-    api.decisions = classes(LocalRoutes::Decisions);
-    Some(api)
+    spec.restricts_local_api().then(|| LocalApi {
+        commands: Some(classes(LocalRoutes::Commands)),
+        decisions: classes(LocalRoutes::Decisions),
+        ..LocalApi::default()
+    })
 }
 
 fn allows(agent: &Agent, routes: LocalRoutes) -> bool {
@@ -24,13 +24,10 @@ fn allows(agent: &Agent, routes: LocalRoutes) -> bool {
     }
 }
 
-/// Adds the token to the sidecars' `files`, if the spec needs one. It is random unless `stored` is a valid token.
-pub fn add_token(spec: &DecisionEngineSpec, stored: Option<&[u8]>, files: &mut Data) {
-    if spec.restrict_local_api {
-        let random = || uuid::Uuid::new_v4().simple().to_string();
-        files.insert(
-            TOKEN_FILE.into(),
-            stored.and_then(parse_token).map_or_else(random, str::to_owned).into_bytes(),
-        );
-    }
+/// Adds the token to the sidecars' `files`. It is random unless `stored` is a valid token. An unrestricted engine has one
+/// too, because it is also the key of the callers' hashes.
+pub fn add_token(stored: Option<&[u8]>, files: &mut Data) {
+    let random = || uuid::Uuid::new_v4().simple().to_string();
+    let token = stored.and_then(parse_token).map_or_else(random, str::to_owned);
+    files.insert(TOKEN_FILE.into(), token.into_bytes());
 }

@@ -114,6 +114,7 @@ fn class(class: &spec::Class) -> Class {
         deliver_headers,
         service: _,
         isolate: _,
+        isolates_by_default: _,
         skips: _,
         rebuilds_diverged: _,
         state_check,

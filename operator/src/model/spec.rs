@@ -152,6 +152,8 @@ pub struct Class {
     pub service: Option<Service>,
     /// Whether the application's port is closed to traffic from outside the pod.
     pub isolate: bool,
+    /// Whether that is only the default, which yields to any policy that might select the pods.
+    pub isolates_by_default: bool,
     /// Whether a command that halts all of the class's agents is skipped automatically.
     pub skips: bool,
     /// Whether an agent that differs from a majority of the class is evicted.
@@ -193,6 +195,7 @@ impl Engine {
             (class.name.clone(), settings)
         };
         Settings {
+            startup_seed: None,
             engine: self.name.clone(),
             cluster: cluster.to_owned(),
             version: None,
@@ -251,7 +254,8 @@ pub(crate) fn example() -> Engine {
             },
             deliver_headers: None,
             service: Some(Service { name: "policy".into(), port: 80 }),
-            isolate: false,
+            isolate: true,
+            isolates_by_default: true,
             skips: false,
             rebuilds_diverged: false,
             batch: None,

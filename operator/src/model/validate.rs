@@ -60,8 +60,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     }
     class::check_enrichments(spec, &mut errors);
     errors.require(
-        spec.restrict_local_api || spec.agents.iter().all(|agent| agent.local_api.is_none()),
-        "spec.agents[].localApi requires spec.restrictLocalApi, without which every route is open",
+        spec.restricts_local_api() || spec.agents.iter().all(|agent| agent.local_api.is_none()),
+        "spec.agents[].localApi has no effect with spec.restrictLocalApi: false, which opens every route",
     );
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);

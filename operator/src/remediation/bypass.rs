@@ -6,6 +6,7 @@ use std::sync::Arc;
 use decree_wire::document::Mode;
 use decree_wire::pod::port::REPLICATE_NAME;
 use k8s_openapi::api::core::v1::{Container, Pod, Service, ServicePort};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
 
@@ -14,23 +15,74 @@ use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
 
-/// Returns a warning if any Service in the namespace bypasses the log.
-pub fn bypassed(engine: &Engine, all_pods: &[Arc<Pod>], services: &[Arc<Service>]) -> Option<Alert> {
-    let bypassing: Vec<String> = engine
-        .classes
-        .iter()
-        .filter(|class| matches!(class.mode, Mode::Replicate { .. }))
-        .flat_map(|class| bypassing_services(engine, class, all_pods, services))
-        .collect();
-    (!bypassing.is_empty()).then(|| Alert {
-        reason: "Bypassed",
-        message: format!(
-            "Traffic can bypass the log through {}. Writes sent this way change only one pod, while \
-             read-only use is harmless. Set targetPort to the port's name in the pod template, or {}.",
-            bypassing.join(", "),
-            managed_service_advice(engine)
-        ),
+/// The annotation of a pod or a Service that names the port for Prometheus.
+pub const SCRAPED_PORT: &str = "prometheus.io/port";
+
+/// Returns a warning if any Service in the namespace bypasses the log. The ports of the `isolated` classes are closed.
+pub(crate) fn bypassed(
+    engine: &Engine,
+    all_pods: &[Arc<Pod>],
+    services: &[Arc<Service>],
+    isolated: &[String],
+) -> Option<Alert> {
+    let mut bypassing = Vec::new();
+    let mut is_cut_off = true;
+    for class in engine.classes.iter().filter(|class| matches!(class.mode, Mode::Replicate { .. })) {
+        let found = bypassing_services(engine, class, all_pods, services);
+        is_cut_off &= found.is_empty() || isolated.contains(&class.name);
+        bypassing.extend(found);
+    }
+    if bypassing.is_empty() {
+        return None;
+    }
+    let bypassing = bypassing.join(", ");
+    let effect = if is_cut_off {
+        format!(
+            "Decree's NetworkPolicy blocks {bypassing}, because a write sent this way would change only one pod"
+        )
+    } else {
+        format!(
+            "Traffic can bypass the log through {bypassing}. Writes sent this way change only one pod, while read-only \
+             use is harmless"
+        )
+    };
+    let advice = managed_service_advice(engine);
+    let message = format!("{effect}. Set targetPort to the port's name in the pod template, or {advice}.");
+    Some(Alert { reason: "Bypassed", message })
+}
+
+/// Returns a warning if a pod or a Service points Prometheus at the closed port of an `isolated` class.
+pub(crate) fn blocked_scrapes(
+    engine: &Engine,
+    all_pods: &[Arc<Pod>],
+    services: &[Arc<Service>],
+    isolated: &[String],
+) -> Option<Alert> {
+    engine.classes.iter().filter(|class| isolated.contains(&class.name)).find_map(|class| {
+        let agents = agents_of(engine, class, all_pods);
+        let port = class.port.to_string();
+        let is_blocked = |meta: &ObjectMeta| {
+            meta.annotations.as_ref().and_then(|all| all.get(SCRAPED_PORT)) == Some(&port)
+        };
+        let pod = agents.iter().find(|pod| is_blocked(&pod.metadata));
+        let service = services
+            .iter()
+            .find(|service| is_blocked(&service.metadata) && agents.iter().any(|pod| selects(service, pod)));
+        let object = pod.map(|pod| format!("Pod {}", pod.name_any()));
+        let object = object.or_else(|| Some(format!("Service {}", service?.name_any())))?;
+        let advice = match class.mode {
+            Mode::Replicate { .. } => "Set it to 7072, where the sidecar passes reads to the application.",
+            Mode::Apply { .. } => "Serve the metrics on another port.",
+        };
+        let message =
+            format!("{object} has {SCRAPED_PORT}: {port}, but that port is closed to other pods. {advice}");
+        Some(Alert { reason: "ScrapeBlocked", message })
     })
+}
+
+fn agents_of<'a>(engine: &Engine, class: &Class, all_pods: &'a [Arc<Pod>]) -> Vec<&'a Pod> {
+    let pods = all_pods.iter().map(AsRef::as_ref);
+    pods.filter(|pod| !pods::is_terminal(pod) && pods::class(pod, engine) == Some(class)).collect()
 }
 
 /// Returns a warning if a Service targets the proxy's port by a name that some of its pods lack. Injection omits
@@ -74,11 +126,7 @@ fn bypassing_services(
     all_pods: &[Arc<Pod>],
     services: &[Arc<Service>],
 ) -> Vec<String> {
-    let agents: Vec<&Pod> = all_pods
-        .iter()
-        .map(AsRef::as_ref)
-        .filter(|pod| !pods::is_terminal(pod) && pods::class(pod, engine) == Some(class))
-        .collect();
+    let agents = agents_of(engine, class, all_pods);
     let foreign = services.iter().filter(|service| protection::engine_of(&service.metadata).is_none());
     foreign
         .filter_map(|service| {
@@ -140,7 +188,7 @@ mod tests {
     }
 
     fn is_bypassed(pod: Pod, service: Arc<Service>) -> bool {
-        bypassed(&engine(), &[Arc::new(pod)], &[service]).is_some()
+        bypassed(&engine(), &[Arc::new(pod)], &[service], &[]).is_some()
     }
 
     #[test]
@@ -157,25 +205,47 @@ mod tests {
     }
 
     #[test]
+    fn a_service_or_a_scrape_is_reported_as_blocked_only_while_the_port_is_closed() {
+        let isolated = ["opa".to_owned()];
+        let mut pod = example("a", true);
+        let mut scraped = service(json!({"port": 8181})).as_ref().clone();
+        scraped.annotations_mut().insert(SCRAPED_PORT.into(), "8181".into());
+        let services = [Arc::new(scraped)];
+        let scrape = |pod: &Pod, services: &[Arc<Service>], isolated: &[String]| {
+            blocked_scrapes(&engine(), &[Arc::new(pod.clone())], services, isolated)
+                .map(|alert| alert.message)
+        };
+        let message = bypassed(&engine(), &[Arc::new(pod.clone())], &services, &isolated).unwrap().message;
+        assert!(message.starts_with("Decree's NetworkPolicy blocks Service mine"), "{message}");
+        assert!(scrape(&pod, &services, &isolated).unwrap().starts_with("Service mine has"));
+        assert_eq!(scrape(&pod, &services, &[]), None);
+
+        pod.annotations_mut().insert(SCRAPED_PORT.into(), "8181".into());
+        assert!(scrape(&pod, &[], &isolated).unwrap().starts_with("Pod a has"));
+        pod.annotations_mut().insert(SCRAPED_PORT.into(), "7072".into());
+        assert_eq!(scrape(&pod, &[], &isolated), None);
+    }
+
+    #[test]
     fn the_bypass_warning_names_the_service_and_the_remedy() {
         let pods = [Arc::new(example("a", true))];
         let user_service = service(json!({"port": 8181}));
-        let message = bypassed(&engine(), &pods, std::slice::from_ref(&user_service)).unwrap().message;
+        let message = bypassed(&engine(), &pods, std::slice::from_ref(&user_service), &[]).unwrap().message;
         for part in ["Service mine", "8181", "targetPort", "use Service policy", "read-only use"] {
             assert!(message.contains(part), "{part} in {message}");
         }
         assert!(
-            bypassed(&engine(), &[], std::slice::from_ref(&user_service)).is_none(),
+            bypassed(&engine(), &[], std::slice::from_ref(&user_service), &[]).is_none(),
             "it selects no agent"
         );
         let mut managed = user_service.as_ref().clone();
         managed.labels_mut().insert("app.kubernetes.io/managed-by".into(), "decree".into());
         managed.labels_mut().insert("decree.dev/engine".into(), "policy".into());
-        assert!(bypassed(&engine(), &pods, &[Arc::new(managed)]).is_none());
+        assert!(bypassed(&engine(), &pods, &[Arc::new(managed)], &[]).is_none());
         let mut apply_mode = engine();
         apply_mode.classes[0].mode = Mode::Apply { path: "/".into() };
         assert!(
-            bypassed(&apply_mode, &pods, &[user_service]).is_none(),
+            bypassed(&apply_mode, &pods, &[user_service], &[]).is_none(),
             "in apply mode, clients call the application directly"
         );
     }

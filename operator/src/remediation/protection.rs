@@ -1,49 +1,38 @@
-//! Plans an engine's PodDisruptionBudgets and NetworkPolicies. Decree omits its own where a user-managed one
-//! already selects the pods.
+//! Plans an engine's PodDisruptionBudgets. Decree omits its own where a user-managed one already selects the pods.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use decree_crds::labels;
-use decree_wire::document::Mode;
-use decree_wire::pod::port;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 
-use crate::admission::inject::metadata::Status;
 use crate::backend::raft::disruption::{DisruptionAllowance, drains_blocked};
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
 use crate::resources;
 
-/// The budgets and policies to apply or delete.
+/// The budgets to apply or delete.
 #[derive(Debug, Default, PartialEq)]
 pub struct Guards {
     /// PodDisruptionBudgets to apply.
     pub budgets: Vec<PodDisruptionBudget>,
     /// PodDisruptionBudgets to delete, as name and UID.
     pub budgets_gone: Vec<(String, String)>,
-    /// NetworkPolicies to apply.
-    pub policies: Vec<NetworkPolicy>,
-    /// NetworkPolicies to delete, as name and UID.
-    pub policies_gone: Vec<(String, String)>,
     /// Warnings to report.
     pub alerts: Vec<Alert>,
 }
 
-/// Plans the changes. `budgets` and `policies` are all those in the engine's namespace. `allowance` is the
+/// Plans the changes. `budgets` are all those in the engine's namespace. `allowance` is the
 /// group's disruption allowance, or `None` with the Kafka backend.
 #[must_use]
 pub fn plan(
     engine: &Engine,
     all_pods: &[Arc<Pod>],
     budgets: &[Arc<PodDisruptionBudget>],
-    policies: &[Arc<NetworkPolicy>],
     allowance: Option<DisruptionAllowance>,
 ) -> Guards {
     let mut guards = Guards::default();
@@ -65,7 +54,6 @@ pub fn plan(
             wanted_budgets.push(budget);
         }
     }
-    let mut wanted_policies = vec![];
     for class in &engine.classes {
         let selected_pods: Vec<&Pod> = all_pods
             .iter()
@@ -83,42 +71,9 @@ pub fn plan(
                 wanted_budgets.push(resources::budget::of_class(engine, class, Some(pods.len())));
             }
         }
-        if !class.isolate {
-            continue;
-        }
-        // Check even before a pod exists: our policy would open ports that other policies close.
-        let placeholder = placeholder_pod(class, engine);
-        let checked = if pods.is_empty() { vec![&placeholder] } else { pods.clone() };
-        let others = selecting(engine, &checked, policies, |policy| {
-            let spec = policy.spec.as_ref()?;
-            let ingress = spec.policy_types.as_ref().is_none_or(|types| types.iter().any(|t| t == "Ingress"));
-            if ingress { spec.pod_selector.as_ref() } else { None }
-        });
-        if others.is_empty() {
-            wanted_policies.push(resources::network_policy::isolation(engine, class, &pinned_ports(&pods)));
-        } else {
-            guards.alerts.push(isolation_missing(class, &pinned_ports(&pods), &others));
-        }
     }
     (guards.budgets, guards.budgets_gone) = difference(engine, wanted_budgets, budgets);
-    (guards.policies, guards.policies_gone) = difference(engine, wanted_policies, policies);
     guards
-}
-
-/// A stand-in pod with only Decree's labels, for matching selectors before any real pod exists.
-fn placeholder_pod(class: &Class, engine: &Engine) -> Pod {
-    let labels = [(labels::ENGINE, &engine.name.name), (labels::CLASS, &class.name)];
-    let labels = labels.map(|(key, value)| (key.to_owned(), value.clone())).into();
-    Pod { metadata: ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }, ..Pod::default() }
-}
-
-/// Application ports that pods were injected with. A pod keeps its port after `app.port` changes, until it is
-/// replaced.
-fn pinned_ports(pods: &[&Pod]) -> BTreeSet<u16> {
-    let injected = pods.iter().filter(|pod| pods::is_injected(pod));
-    let pinned = injected.filter_map(|pod| u16::try_from(Status::of(pod)?.pinned?.port).ok());
-    // Never treat a sidecar port as an application port, whatever the annotation says.
-    pinned.filter(|port| *port > 0 && !(port::HEALTH..=port::PEERS).contains(port)).collect()
 }
 
 /// The single budget that covers all agents of a group's engine. `all_pods` holds the engine's pods.
@@ -187,7 +142,7 @@ fn has_expected_count(pods: &[&Pod]) -> bool {
 }
 
 /// Names of the objects that select one of the pods and are not managed by Decree for this engine.
-fn selecting<K>(
+pub(super) fn selecting<K>(
     engine: &Engine,
     pods: &[&Pod],
     objects: &[Arc<K>],
@@ -205,7 +160,11 @@ where
 
 /// Returns the `wanted` objects that are missing or out of date, and our existing objects that are no longer
 /// wanted.
-fn difference<K>(engine: &Engine, wanted: Vec<K>, current: &[Arc<K>]) -> (Vec<K>, Vec<(String, String)>)
+pub(super) fn difference<K>(
+    engine: &Engine,
+    wanted: Vec<K>,
+    current: &[Arc<K>],
+) -> (Vec<K>, Vec<(String, String)>)
 where
     K: kube::Resource<DynamicType = ()> + Serialize,
 {
@@ -257,24 +216,6 @@ fn other_budgets_of_group(max_unavailable: usize, others: &[String]) -> Alert {
     }
 }
 
-fn isolation_missing(class: &Class, pinned: &BTreeSet<u16>, others: &[String]) -> Alert {
-    let closed: BTreeSet<u16> = pinned.iter().copied().chain([class.port]).collect();
-    let closed = closed.iter().map(u16::to_string).collect::<Vec<_>>().join(" and ");
-    let mode = if matches!(class.mode, Mode::Apply { .. }) { "apply" } else { "replicate" };
-    Alert {
-        reason: "IsolationMissing",
-        message: format!(
-            "NetworkPolicy {} selects agents of class {}. Decree does not add its own, because policies \
-             are additive and it would open every port except {closed}. Make your policy block port \
-             {closed} and allow ports {} to {}, then set {mode}.isolate to false.",
-            pods::format_names(others.iter().map(String::as_str)),
-            class.name,
-            port::HEALTH,
-            port::PEERS,
-        ),
-    }
-}
-
 /// The engine that a Decree-managed object belongs to, according to its labels.
 pub(crate) fn engine_of(meta: &ObjectMeta) -> Option<&String> {
     let labels = meta.labels.as_ref()?;
@@ -304,17 +245,17 @@ mod tests {
     #[test]
     fn a_class_budget_is_applied_only_if_it_is_missing() {
         let pods = [Arc::new(example("a", true))];
-        let first = plan(&engine(), &pods, &[], &[], None);
+        let first = plan(&engine(), &pods, &[], None);
         assert_eq!(first.budgets.len(), 1);
-        assert!(first.alerts.is_empty() && first.policies.is_empty());
+        assert!(first.alerts.is_empty());
         let existing = Arc::new(first.budgets[0].clone());
-        assert_eq!(plan(&engine(), &pods, &[existing], &[], None), Guards::default());
+        assert_eq!(plan(&engine(), &pods, &[existing], None), Guards::default());
     }
 
     #[test]
     fn no_budget_is_created_beside_a_users_own() {
         let pods = [Arc::new(example("a", true))];
-        let managed = Arc::new(plan(&engine(), &pods, &[], &[], None).budgets[0].clone());
+        let managed = Arc::new(plan(&engine(), &pods, &[], None).budgets[0].clone());
         let user_budget = user_budget_named("mine", json!({"matchLabels": {"app": "opa"}}));
         let elsewhere = user_budget_named(
             "another",
@@ -322,36 +263,36 @@ mod tests {
                 {"key": "app", "operator": "NotIn", "values": ["opa"]},
             ]}),
         );
-        let beside = plan(&engine(), &pods, &[managed, user_budget.clone(), elsewhere.clone()], &[], None);
+        let beside = plan(&engine(), &pods, &[managed, user_budget.clone(), elsewhere.clone()], None);
         assert!(beside.budgets.is_empty());
         assert_eq!(beside.budgets_gone[0].0, "decree-policy.opa");
         assert!(beside.alerts[0].message.contains("mine selects"), "{}", beside.alerts[0].message);
         let several = user_budget_named("all", json!({}));
-        let two = plan(&engine(), &pods, &[user_budget, several], &[], None);
+        let two = plan(&engine(), &pods, &[user_budget, several], None);
         assert!(
             two.alerts[0].message.contains("all, mine") && two.alerts[0].message.contains("Keep only one")
         );
-        assert_eq!(plan(&engine(), &pods, &[elsewhere], &[], None).budgets.len(), 1);
+        assert_eq!(plan(&engine(), &pods, &[elsewhere], None).budgets.len(), 1);
     }
 
     #[test]
     fn a_group_has_one_budget_for_all_its_agents() {
         let pods = [Arc::new(example("a", true))];
-        let of_group = plan(&engine(), &pods, &[], &[], Some(ONE));
+        let of_group = plan(&engine(), &pods, &[], Some(ONE));
         assert_eq!(of_group.budgets.len(), 1);
         let spec = of_group.budgets[0].spec.as_ref().unwrap();
         assert_eq!(spec.max_unavailable, Some(IntOrString::Int(1)));
         assert_eq!(spec.selector.as_ref().unwrap().match_labels.as_ref().unwrap().len(), 1);
         let user_budget = user_budget_named("mine", json!({"matchLabels": {"app": "opa"}}));
         let none = DisruptionAllowance { agents: 0, ..ONE };
-        let beside = plan(&engine(), &pods, &[user_budget], &[], Some(none));
+        let beside = plan(&engine(), &pods, &[user_budget], Some(none));
         assert!(beside.budgets.is_empty() && beside.alerts[0].message.contains("at most 0"));
     }
 
     #[test]
     fn a_groups_budget_excludes_pods_labeled_as_uninjected() {
         let mut pod = example("a", true);
-        let budget = plan(&engine(), &[Arc::new(pod.clone())], &[], &[], Some(ONE)).budgets.remove(0);
+        let budget = plan(&engine(), &[Arc::new(pod.clone())], &[], Some(ONE)).budgets.remove(0);
         let selector = budget.spec.and_then(|spec| spec.selector);
         assert!(pods::selects(selector.as_ref(), &pod));
         pod.labels_mut().insert(labels::UNINJECTED.into(), "true".into());
@@ -362,7 +303,7 @@ mod tests {
     fn a_budget_that_was_relaxed_for_one_eviction_is_restored() {
         let pods = [Arc::new(example("a", true))];
         let planned_budgets =
-            |existing: &[Arc<PodDisruptionBudget>]| plan(&engine(), &pods, existing, &[], Some(ONE)).budgets;
+            |existing: &[Arc<PodDisruptionBudget>]| plan(&engine(), &pods, existing, Some(ONE)).budgets;
         let wanted = planned_budgets(&[]);
         let relaxed = Arc::new(resources::budget::allowing_unready_evictions(&wanted[0]));
         assert_eq!(planned_budgets(&[relaxed]), wanted);
@@ -373,11 +314,11 @@ mod tests {
     fn blocked_drains_are_reported_once_the_expected_pod_count_is_known() {
         let pods = [Arc::new(example("a", true))];
         let none = Some(DisruptionAllowance { agents: 0, ..ONE });
-        let mut budget = plan(&engine(), &pods, &[], &[], none).budgets.remove(0);
+        let mut budget = plan(&engine(), &pods, &[], none).budgets.remove(0);
         let mut reasons = |expected_pods: Option<i32>| -> Vec<_> {
             let status = |expected_pods| PodDisruptionBudgetStatus { expected_pods, ..Default::default() };
             budget.status = expected_pods.map(status);
-            let alerts = plan(&engine(), &pods, &[Arc::new(budget.clone())], &[], none).alerts;
+            let alerts = plan(&engine(), &pods, &[Arc::new(budget.clone())], none).alerts;
             alerts.iter().map(|alert| alert.reason).collect()
         };
         assert_eq!((reasons(None), reasons(Some(3))), (vec![], vec![]), "the group grows");
@@ -389,7 +330,7 @@ mod tests {
         let engine = engine();
         let pods = ["a", "b"].map(|name| Arc::new(example(name, true)));
         for allowance in [None, Some(ONE)] {
-            let mut budget = plan(&engine, &pods, &[], &[], allowance).budgets.remove(0);
+            let mut budget = plan(&engine, &pods, &[], allowance).budgets.remove(0);
             let mut complete_with = |pods: &[Arc<Pod>], wanted| {
                 budget.status =
                     Some(PodDisruptionBudgetStatus { expected_pods: wanted, ..Default::default() });
@@ -409,16 +350,16 @@ mod tests {
     #[test]
     fn job_pods_get_no_class_budget_even_after_they_finish() {
         let mut pod = of_job("a");
-        assert!(plan(&engine(), &[Arc::new(pod.clone())], &[], &[], None).budgets.is_empty());
+        assert!(plan(&engine(), &[Arc::new(pod.clone())], &[], None).budgets.is_empty());
         pod.status.get_or_insert_default().phase = Some("Succeeded".into());
-        assert!(plan(&engine(), &[Arc::new(pod)], &[], &[], None).budgets.is_empty());
+        assert!(plan(&engine(), &[Arc::new(pod)], &[], None).budgets.is_empty());
     }
 
     #[test]
     fn a_job_among_a_groups_agents_switches_the_budget_to_min_available() {
         let mut pods: Vec<_> = ["a", "b", "c"].map(|name| Arc::new(example(name, true))).into();
         let number = |pods: &[Arc<Pod>]| {
-            let budget = plan(&engine(), pods, &[], &[], Some(ONE)).budgets.remove(0);
+            let budget = plan(&engine(), pods, &[], Some(ONE)).budgets.remove(0);
             budget.spec.map(|spec| (spec.max_unavailable, spec.min_available))
         };
         assert_eq!(number(&pods), Some((Some(IntOrString::Int(1)), None)));
@@ -443,65 +384,5 @@ mod tests {
         let mut pod = example(name, true);
         pod.metadata.owner_references.as_mut().unwrap()[0].kind = "Job".into();
         pod
-    }
-
-    #[test]
-    fn isolation_is_applied_on_request_unless_another_policy_selects_the_pods() {
-        let mut engine = engine();
-        let pods = [Arc::new(example("a", true))];
-        engine.classes[0].isolate = true;
-        let isolated = plan(&engine, &pods, &[], &[], None);
-        assert_eq!(isolated.policies.len(), 1);
-        let managed = Arc::new(isolated.policies[0].clone());
-        let deny = json!({"metadata": {"name": "deny", "namespace": "shop"}, "spec": {"podSelector": {}}});
-        let deny = Arc::new(serde_json::from_value::<NetworkPolicy>(deny).unwrap());
-        let beside = plan(&engine, &pods, &[], &[managed.clone(), deny], None);
-        assert!(beside.policies.is_empty() && beside.policies_gone.len() == 1);
-        assert!(beside.alerts[0].message.contains("NetworkPolicy deny"));
-        engine.classes[0].isolate = false;
-        assert_eq!(plan(&engine, &pods, &[], &[managed], None).policies_gone[0].0, "decree-policy.opa");
-    }
-
-    #[test]
-    fn a_command_endpoint_is_isolated_on_request() {
-        for isolate in [false, true] {
-            let class =
-                json!({"class": "a", "app": {"port": 9000}, "apply": {"path": "/", "isolate": isolate}});
-            let object = json!({
-                "metadata": {"name": "policy", "namespace": "shop", "uid": "u"},
-                "spec": {"consensusGroup": {"name": "policy"}, "agents": [class]},
-            });
-            let engine = crate::model::validate::validate(&serde_json::from_value(object).unwrap()).unwrap();
-            assert_eq!(plan(&engine, &[], &[], &[], None).policies.len(), usize::from(isolate));
-        }
-    }
-
-    #[test]
-    fn a_port_stays_blocked_while_a_pod_was_injected_with_it() {
-        let mut engine = engine();
-        engine.classes[0].isolate = true;
-        let injected_with = |port: i32| {
-            let status = json!({
-                "operator": "1", "engine": "policy", "class": "opa", "application": "opa", "container": "decree",
-                "image": "image:1", "volumes": [], "pinned": {"port": port, "container": "opa", "mode": "replicate",
-                "scratch": [], "image": "image:1", "resources": {}},
-            });
-            let mut pod = example("a", true);
-            pod.annotations_mut().insert(labels::STATUS.into(), status.to_string());
-            [Arc::new(pod)]
-        };
-        let policy = |port| plan(&engine, &injected_with(port), &[], &[], None).policies;
-        let current = policy(engine.classes[0].port.into());
-        assert_eq!(
-            policy(4000),
-            [resources::network_policy::isolation(&engine, &engine.classes[0], &[4000].into())]
-        );
-        assert_ne!(policy(4000), current);
-        assert_eq!(policy(port::HEALTH.into()), current, "the sidecar's own port is never closed");
-        let deny = json!({"metadata": {"name": "deny", "namespace": "shop"}, "spec": {"podSelector": {}}});
-        let deny = Arc::new(serde_json::from_value::<NetworkPolicy>(deny).unwrap());
-        let alerts = plan(&engine, &injected_with(4000), &[], &[deny], None).alerts;
-        let both = format!("block port 4000 and {} and allow", engine.classes[0].port);
-        assert!(alerts[0].message.contains(&both), "{}", alerts[0].message);
     }
 }

@@ -15,13 +15,19 @@ use crate::model::spec::{Class, Engine};
 
 /// A policy that blocks the class's port and `others`. NetworkPolicies can only allow traffic, so it allows
 /// all other ports. Kubelet probes come from the node and are not affected.
-pub fn isolation(engine: &Engine, class: &Class, others: &BTreeSet<u16>) -> NetworkPolicy {
+pub fn isolation(
+    engine: &Engine,
+    class: &Class,
+    others: &BTreeSet<u16>,
+    declared: &BTreeSet<u16>,
+) -> NetworkPolicy {
     let last = u16::MAX;
-    // Listed singly, because some network plugins ignore `endPort` and open only the first port of a range.
-    let mut ports =
-        Vec::from([port::HEALTH, port::REPLICATE, port::PEERS].map(|port| range("TCP", port, port)));
     let mut closed = others.clone();
     closed.insert(class.port);
+    // Listed singly, because some network plugins ignore `endPort` and open only the first port of a range.
+    let sidecar = BTreeSet::from([port::HEALTH, port::REPLICATE, port::PEERS]);
+    let known = sidecar.union(declared).filter(|port| !closed.contains(port));
+    let mut ports: Vec<_> = known.map(|port| range("TCP", *port, *port)).collect();
     let mut from = Some(1);
     for port in closed {
         ports.extend(from.filter(|from| *from < port).map(|from| range("TCP", from, port - 1)));
@@ -62,14 +68,17 @@ mod tests {
     }
 
     #[test]
-    fn the_sidecars_ports_are_open_without_end_port() {
+    fn the_sidecars_and_the_declared_ports_are_open_without_end_port() {
         let engine = example();
-        let mut policy = isolation(&engine, &engine.classes[0], &BTreeSet::new());
+        let mut policy = isolation(&engine, &engine.classes[0], &BTreeSet::new(), &[8181, 9090].into());
         let ports = policy.spec.as_mut().unwrap().ingress.as_mut().unwrap()[0].ports.as_mut().unwrap();
         for port in ports {
             port.end_port = None;
         }
-        assert_eq!([7071, 7072, 7073, 8181].map(|port| allows(&policy, port)), [true, true, true, false]);
+        assert_eq!(
+            [7071, 7072, 7073, 9090, 8181].map(|port| allows(&policy, port)),
+            [true, true, true, true, false]
+        );
     }
 
     #[test]
@@ -77,7 +86,7 @@ mod tests {
         let engine = example();
         for (port, old) in [(1, 1), (2, 1), (8181, 65535), (65534, 65533), (65535, 65534), (8181, 8180)] {
             let class = Class { port, ..engine.classes[0].clone() };
-            let policy = isolation(&engine, &class, &BTreeSet::from([old]));
+            let policy = isolation(&engine, &class, &BTreeSet::from([old]), &BTreeSet::new());
             for other in [1, 2, 3, 7071, 7072, 7073, 8180, 8181, 8182, 65533, 65534, 65535] {
                 assert_eq!(
                     allows(&policy, other),

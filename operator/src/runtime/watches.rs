@@ -24,6 +24,7 @@ use crate::admission::inject::pre_stop::{AWAITS_DRAIN, awaits_drain};
 use crate::backend::raft::name::GroupName;
 use crate::controller::context::Stores;
 use crate::controller::group::binding::group_of;
+use crate::remediation::bypass::SCRAPED_PORT;
 use crate::remediation::protection;
 
 /// Watch timeout. Below the 240 s after which load balancers drop an idle connection.
@@ -178,11 +179,11 @@ fn keep_own_annotations<K: Resource>(object: &mut K) {
     object.annotations_mut().retain(|key, _| key.starts_with(labels::PREFIX));
 }
 
-/// Applies `slim` to objects that Decree does not manage, and drops their annotations.
+/// Applies `slim` to objects that Decree does not manage, and drops their annotations but for the port to scrape.
 fn trim_unmanaged<K: Resource>(slim: impl Fn(&mut K)) -> impl FnMut(&mut K) {
     move |object| {
         if protection::engine_of(object.meta()).is_none() {
-            object.annotations_mut().clear();
+            object.annotations_mut().retain(|key, _| key == SCRAPED_PORT);
             slim(object);
         }
     }
@@ -198,11 +199,12 @@ fn trim_budget(budget: &mut PodDisruptionBudget) {
 }
 
 /// Trims a pod to its metadata, status, node, and container names and ports. The only annotations kept are
-/// the injection status, the deletion cost and [`AWAITS_DRAIN`]. The sidecar also keeps its image and the variables
+/// the injection status, the deletion cost, [`AWAITS_DRAIN`] and [`SCRAPED_PORT`]. The sidecar also keeps its image and the variables
 /// that name its hook and its revision, and the application a `preStop` hook that waits for the sidecar.
 fn slim(pod: &mut Pod) {
-    pod.annotations_mut()
-        .retain(|key, _| [labels::STATUS, labels::POD_DELETION_COST, AWAITS_DRAIN].contains(&key.as_str()));
+    pod.annotations_mut().retain(|key, _| {
+        [labels::STATUS, labels::POD_DELETION_COST, AWAITS_DRAIN, SCRAPED_PORT].contains(&key.as_str())
+    });
     if let Some(spec) = pod.spec.take() {
         let slim = |Container { name, ports, image, env, lifecycle, .. }| {
             let (image, mut env) = if name == CONTAINER { (image, env) } else { (None, None) };

@@ -40,6 +40,7 @@ pub(crate) fn settings() -> Settings {
     let rule = IdempotentRule { methods: vec!["PUT".into()], path_prefix: "/a".into(), idempotent: true };
     let class = ClassSettings { idempotent_rules: vec![rule], ..ClassSettings::default() };
     Settings {
+        startup_seed: None,
         engine: engine(),
         cluster: "cluster".into(),
         version: Some(1),

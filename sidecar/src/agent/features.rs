@@ -114,6 +114,10 @@ impl Features {
         self.config.borrow().credentials.api_access
     }
 
+    pub(crate) fn caller_key(&self) -> [u8; 32] {
+        self.config.borrow().credentials.caller_key
+    }
+
     pub(crate) fn jwt(&self) -> Option<Arc<LoadedJwt>> {
         self.config.borrow().credentials.jwt.clone()
     }

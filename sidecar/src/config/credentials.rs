@@ -8,11 +8,12 @@ use decree_kafka::{ClientCertificate, Connection, Mechanism, OAuth, Sasl, Tls};
 use decree_wire::document::capture::CaptureSettings;
 use decree_wire::document::group::IdentityFiles;
 use decree_wire::document::jwt::Jwt;
+use decree_wire::document::local_api::{TOKEN_FILE, parse_token};
 use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::api_access::ApiAccess;
+use super::api_access::{self, ApiAccess};
 use super::import;
 use super::signing_key::SigningKeys;
 use crate::backend::raft::peers::identity::Material;
@@ -48,6 +49,8 @@ pub struct Credentials {
     pub(crate) jwt: Option<Arc<LoadedJwt>>,
     /// [`Document::local_api`] for this class, with its token.
     pub(crate) api_access: Option<ApiAccess>,
+    /// The key of the callers' hashes, which is not in the log. The engine's pods share it if they have the API's token.
+    pub(crate) caller_key: [u8; 32],
 }
 
 /// A class's `authorize.jwt`, with the certificates for its issuer.
@@ -127,10 +130,11 @@ pub fn load<'a>(
     let class = document.class(class).map(|class| class.name.as_str());
     let capture = Arc::new(class.and_then(|class| document.proxies.get(class)).cloned().unwrap_or_default());
     let jwt = capture.jwt.as_ref().map(|jwt| load_jwt(jwt, &text)).transpose()?.map(Arc::new);
-    let api_access = document.local_api.as_ref().map(|api| {
-        let token = api.token.as_ref().and_then(|file| read_sibling(file.as_str()));
-        ApiAccess::new(api, class, token)
-    });
+    // A missing token is no error, because the sidecar would then keep an earlier, perhaps unrestricted configuration.
+    let token = read_sibling(TOKEN_FILE).and_then(parse_token);
+    let api_access = document.local_api.as_ref().map(|api| ApiAccess::new(api, document.class(class), token));
+    let own_key = identity.as_ref().map(|identity| identity.key.as_str());
+    let caller_key = api_access::hash(token.or(own_key).unwrap_or_default());
     Ok(Credentials {
         tls,
         sasl,
@@ -143,6 +147,7 @@ pub fn load<'a>(
         capture,
         jwt,
         api_access,
+        caller_key,
     })
 }
 

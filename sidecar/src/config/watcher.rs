@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::document::local_api::TOKEN_FILE;
 use decree_wire::document::{self, Document};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::{self, Credentials};
+use super::standalone;
 
 /// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are
 /// unreliable.
@@ -104,7 +106,8 @@ type Files = Vec<(String, Option<Vec<u8>>)>;
 
 fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials), Error> {
     let bytes = files.first().and_then(|(_, bytes)| bytes.as_deref()).unwrap_or_default();
-    let document = Document::read(bytes)?;
+    let mut document = Document::read(bytes)?;
+    standalone::add_defaults(&mut document);
     let read_sibling = |name: &str| {
         let file = files.iter().skip(1).find(|(file, _)| file == name);
         file.and_then(|(_, bytes)| bytes.as_deref())
@@ -126,7 +129,7 @@ fn read(path: &Path) -> Result<Files, Error> {
     let bytes = read_file(&file)?.ok_or_else(|| io(std::io::ErrorKind::NotFound.into()))?;
     let mut files = vec![(document::FILE.to_owned(), Some(bytes.clone()))];
     if let Ok(document) = Document::read(&bytes) {
-        for name in document.files() {
+        for name in document.files().chain([&TOKEN_FILE.to_owned()]) {
             files.push((name.clone(), read_file(&folder.join(name))?));
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn state_unknown(why: &str, next: Option<CallsFor>) -> Trouble {
 }
 
 pub(super) fn state_undeclared() -> Trouble {
-    let message = "The application has restarted, and may have kept its state in files, so a replay could apply each command \
+    let message = "The application has restarted or the sidecar's disk was emptied. The application may have kept its state in files, so a replay could apply each command \
                    twice. If its state is only in memory, restart the sidecar with --state-in-memory. Otherwise name its \
                    directory with --volume. See docs/how-to/standalone.md.";
     trouble(APPLICATION_STATE_UNKNOWN, message.to_owned())
@@ -469,7 +469,7 @@ pub(super) fn awaiting_snapshot() -> Trouble {
 pub(super) const PARTLY_RESTORED: &str = "restoring a snapshot was interrupted";
 
 /// Why an application that was listening before its journal was discarded must be rebuilt.
-pub(super) const SURVIVED: &str = "the boot id changed, or the sidecar's disk was restored, while it kept running, so it may hold \
+pub(super) const SURVIVED: &str = "the boot id changed, or the sidecar's disk was restored or emptied, while it kept running, so it may hold \
     commands that the sidecar has no record of";
 
 /// Why an application must be rebuilt after its journal was found damaged.

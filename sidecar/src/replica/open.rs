@@ -26,6 +26,7 @@ use super::ports::admission::AlwaysAdmitted;
 use super::ports::observer::Reset;
 use super::restore::Restorer;
 use super::schema::{Checkpoint, DeliveryIntent};
+use super::startup_seed::StartupSeed;
 use super::state::ReplicaState;
 use super::wiring::Wiring;
 use super::{Replica, diagnosis};
@@ -83,6 +84,7 @@ impl Replica {
             snapshots: wiring.snapshots,
             volume: None,
         };
+        let startup_seed = wiring.seeded_hook.map(|hook| StartupSeed::new(hook, &context));
         let current = recovered.checkpoint.zip(recovered.settings).map(|(checkpoint, settings)| Current {
             checkpoint,
             settings: ActiveSettings::new(settings, &context.config.class),
@@ -137,7 +139,7 @@ impl Replica {
             halts: writers.apply_loop,
             end: writers.end,
         };
-        Ok((Self { apply_loop, monitor }, Handle::new(state, wiring.queues)))
+        Ok((Self { apply_loop, monitor, startup_seed }, Handle::new(state, wiring.queues)))
     }
 }
 

@@ -13,6 +13,7 @@ use super::ports::calls::RecordedCalls;
 use super::ports::hook::HookAccess;
 use super::ports::observer::Observer;
 use super::ports::snapshots::SnapshotAccess;
+use crate::hook::Installed;
 
 /// The default is a replica without any feature.
 #[derive(Debug, Default)]
@@ -24,6 +25,8 @@ pub struct Wiring {
     pub(crate) observers: Vec<Box<dyn Observer>>,
     pub(crate) snapshots: Option<SnapshotAccess>,
     pub(crate) hook: Option<HookAccess>,
+    /// The hook that is to get the log's start-up seed.
+    pub(crate) seeded_hook: Option<Installed>,
     pub(crate) state_checker: Option<StateChecker>,
     /// The position up to which an administrator accepts differences from the history.
     pub(crate) accepted_replay: Option<watch::Receiver<Option<Position>>>,

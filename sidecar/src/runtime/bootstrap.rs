@@ -93,7 +93,7 @@ pub async fn run(
         Some(Order::Pulsar(_)) => pulsar::open(&agent, publisher, stop.clone()).await,
         #[cfg(not(feature = "pulsar"))]
         Some(Order::Pulsar(_)) => return Err(backend::Error::NoPulsar.into()),
-        Some(Order::Group(_)) => raft::open(&agent, &locations, publisher, stop.clone()).await?,
+        Some(Order::Group(_)) => raft::open(&agent, &locations, &*detector, publisher, stop.clone()).await?,
     };
     let Some(OpenBackend { log, keep: backend_task }) = opened else { return Ok(()) };
     // Opening the backend can take long. Reread the configuration so that newly held commands are not

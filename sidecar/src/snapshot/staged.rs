@@ -9,12 +9,13 @@ use async_trait::async_trait;
 use decree_wire::document::skips::Skips;
 
 use super::Snapshots;
+use super::candidate::Candidate;
 use super::catalog::Catalog;
 use super::error::{Error, blocking};
 use super::manifest::{AppState, LoggedEvents, Manifest, START_AGENT, SnapshotId};
 use super::part::{Part, PartReader, PartWriter};
 use super::staging::Staging;
-use super::store::{Files, fetch_or_mark};
+use super::store::{Files, Store, fetch_or_mark};
 use crate::protocol::revisions::StoredRevisions;
 
 /// These methods may be called from any runtime.
@@ -27,7 +28,19 @@ impl Snapshots {
 
     /// The content of a snapshot's values. Returns `None` if they are damaged or were just pruned.
     pub(crate) async fn read_values(&self, manifest: &Manifest) -> Result<Option<Vec<u8>>, Error> {
-        let store = self.store()?;
+        self.read_values_in(self.store()?, manifest).await
+    }
+
+    /// Like [`Self::read_values`], for a snapshot that may be in a previous bucket.
+    pub(crate) async fn read_values_of(&self, snapshot: &Candidate) -> Result<Option<Vec<u8>>, Error> {
+        self.read_values_in(Arc::clone(&snapshot.store), &snapshot.manifest).await
+    }
+
+    async fn read_values_in(
+        &self,
+        store: Arc<dyn Store>,
+        manifest: &Manifest,
+    ) -> Result<Option<Vec<u8>>, Error> {
         let staging = self.staging()?.create()?;
         let part = manifest.values.clone();
         let read = self.on_main_runtime(async move {

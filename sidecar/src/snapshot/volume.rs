@@ -127,11 +127,16 @@ impl Volume {
 
 /// Blocks until the sidecar of this pod has released the volume. The pod's conditions explain a long wait.
 pub(crate) fn wait_until_released(root: &Path, pod_uid: &str) {
-    let is_released =
-        |content: String| content.split_once('\n').is_some_and(|(_, rest)| rest == released_line(pod_uid));
-    while !fs::read_to_string(root.join(MARKER)).is_ok_and(is_released) {
+    while !is_released_to(root, pod_uid) {
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Whether the application of this pod may have started on the volume.
+pub(crate) fn is_released_to(root: &Path, pod_uid: &str) -> bool {
+    let is_released =
+        |content: String| content.split_once('\n').is_some_and(|(_, rest)| rest == released_line(pod_uid));
+    fs::read_to_string(root.join(MARKER)).is_ok_and(is_released)
 }
 
 fn released_line(pod_uid: &str) -> String {

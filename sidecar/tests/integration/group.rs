@@ -13,6 +13,9 @@ use std::time::{Duration, Instant};
 use decree_wire::pod::env;
 use parking_lot::Mutex;
 
+use decree_wire::group::Durability;
+
+use crate::support::client::request;
 use crate::support::member::{self, Members};
 use crate::support::{client, cpu};
 use crate::wait::{Deadline, until};
@@ -137,6 +140,43 @@ fn propose(endpoints: &[std::net::SocketAddr], n: usize) {
 }
 
 #[test]
+fn an_application_that_outlives_its_member_s_disk_is_restarted_before_the_replay() {
+    let mut members = Members::new(3).running();
+    members.all[1].commit("first", "first");
+    members.until_applied(&["first"]);
+    let member = &mut members.all[2];
+    member.kill();
+    member.lose_disk();
+    member.start();
+    until("it demands a restart", || member.status()["replica"]["callsFor"] == "ContainerRestart");
+    assert!(!member.is_ready());
+    assert_eq!(member.application.received(), ["first"]);
+    members.until_applied(&["first"]);
+    members.until_ready();
+}
+
+#[test]
+fn the_local_api_needs_a_token_by_default_and_says_how_to_create_one() {
+    let members =
+        Members::fixed(1, Durability::Quorum, |document| document.restrict_local_api = None).running();
+    let member = &members.all[0];
+    member.commit("first", "first");
+    let refused = member.call("GET", "/v1/inspect/commands", "");
+    assert!(
+        refused.status == 401 && refused.body.contains("openssl rand -hex 32 > local-api-token"),
+        "{refused:?}"
+    );
+
+    let token = "ab".repeat(32);
+    member.put("local-api-token", &format!("{token}\n"));
+    let bearer = format!("Bearer {token}");
+    until("the token is accepted", || {
+        request(member.api(), "GET", "/v1/inspect/commands", &[("authorization", &bearer)], "").status == 200
+    });
+    assert_eq!(member.call("GET", "/v1/inspect/commands", "").status, 401);
+}
+
+#[test]
 fn a_member_that_lost_its_disk_rejoins_with_a_new_id_and_does_not_bootstrap() {
     let mut members = Members::new(3).running();
     for n in 0..10 {
@@ -145,8 +185,7 @@ fn a_member_that_lost_its_disk_rejoins_with_a_new_id_and_does_not_bootstrap() {
     let lost = members.all[0].status()["group"]["member"].clone();
     members.all[0].kill();
     members.all[0].lose_disk();
-    members.all[0].restart_application();
-    members.all[0].start();
+    members.all[0].start_as_new_pod();
     until("the pod has a new member ID, and the old one is removed", || {
         let Some(leader) = members.leader() else { return false };
         let listed = members.all[leader].status()["group"]["members"].as_array().cloned().unwrap_or_default();

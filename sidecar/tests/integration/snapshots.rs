@@ -1,6 +1,7 @@
 //! Snapshots among sidecar processes on loopback. The cluster tests cover a real S3 server and Kafka.
 
 mod blocks;
+mod callers;
 mod checks;
 mod enrich;
 mod faults;

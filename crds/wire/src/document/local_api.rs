@@ -2,21 +2,28 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The usual value of [`LocalApi::token`].
+/// The file beside the configuration with the bearer token for all routes. If it is missing or invalid, no token is
+/// accepted.
 pub const TOKEN_FILE: &str = "local-api-token";
 
 const MIN_TOKEN_LENGTH: usize = 32;
 
 /// Who may use a restricted local API.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalApi {
-    /// Name of the file with the bearer token for all routes. If it is missing or invalid, no token is accepted.
-    pub token: Option<String>,
-    /// The classes that may propose and look up commands without the token.
-    pub commands: Vec<String>,
+    /// [`TOKEN_FILE`], which the sidecars of release 0.7.0 must be told.
+    pub token: String,
+    /// The classes that may propose and look up commands without the token. Default: those with `apply`.
+    pub commands: Option<Vec<String>>,
     /// The classes that may stream the log without the token.
     pub decisions: Vec<String>,
+}
+
+impl Default for LocalApi {
+    fn default() -> Self {
+        Self { token: TOKEN_FILE.into(), commands: None, decisions: Vec::new() }
+    }
 }
 
 /// The token in a file: at least 32 visible ASCII characters. Surrounding whitespace is ignored.

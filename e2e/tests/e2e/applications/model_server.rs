@@ -45,9 +45,20 @@ fn an_exhausted_quota_does_not_block_other_customers_and_a_killed_worker_is_dete
     ensure!(prediction.json()?["probability"].as_f64() > Some(0.9), "{prediction:?}");
 
     let (agent, _) = session.settled()?.remove(0);
-    let snapshot = send(&format!("http://{}", agent.api), "POST", "/v1/snapshots", &[], "")?;
+    let snapshot = send(
+        &format!("http://{}", agent.api),
+        "POST",
+        "/v1/snapshots",
+        &[("authorization", &agent.authorization)],
+        "",
+    )?;
     ensure!(snapshot.status < 300, "{snapshot:?}");
-    until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"].is_object().then_some(())))?;
+    let wanted = serde_json::from_str::<serde_json::Value>(&snapshot.body)?["position"]
+        .as_u64()
+        .context("find the position")?;
+    until("the snapshot", || {
+        Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64().filter(|newest| *newest >= wanted))
+    })?;
     let hashes = state_hashes(&session)?;
     ensure!(hashes.iter().all(|hash| *hash == hashes[0]) && session.interrupt()?, "{hashes:?}");
     let session = serve(directory.path(), &options)?;

@@ -72,8 +72,13 @@ fn another_log_generates_other_ids_and_no_endpoint_shows_its_key() -> Result<()>
         let directory = tempfile::tempdir()?;
         let session = serve(directory.path())?;
         session.write("PUT", "/shop", "database", "")?;
-        let api = format!("http://{}", session.settled()?[0].0.api);
-        let stream = client().get(format!("{api}/v1/decisions?from=earliest")).call()?.into_body();
+        let (agent, _) = session.settled()?.remove(0);
+        let api = format!("http://{}", agent.api);
+        let stream = client()
+            .get(format!("{api}/v1/decisions?from=earliest"))
+            .header("authorization", &agent.authorization)
+            .call()?
+            .into_body();
         let mut lines = BufReader::new(stream.into_reader()).lines().map_while(Result::ok);
         let settings =
             lines.find(|line| line.contains("control.settings")).context("find the settings entry")?;

@@ -91,7 +91,13 @@ fn a_copy_whose_snapshot_lacks_the_counters_gets_a_newer_one_and_keeps_a_warning
     take_snapshot(&session)?;
     ensure!(order("ann")?.status == 429);
     until("the record of the refusal", || {
-        let history = send(&format!("http://{}", agent.api), "GET", "/v1/inspect/history", &[], "")?;
+        let history = send(
+            &format!("http://{}", agent.api),
+            "GET",
+            "/v1/inspect/history",
+            &[("authorization", &agent.authorization)],
+            "",
+        )?;
         Ok(history.body.contains(r#""recorded":429"#).then_some(()))
     })?;
     kill_process(

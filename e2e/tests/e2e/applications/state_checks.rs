@@ -19,7 +19,13 @@ fn file(directory: &Path, agent: &Agent, name: &str) -> PathBuf {
 
 /// The least position of the snapshot, unless the agent refuses to take one.
 fn request_snapshot(agent: &Agent) -> Result<Option<u64>> {
-    let reply = send(&format!("http://{}", agent.api), "POST", "/v1/snapshots", &[], "")?;
+    let reply = send(
+        &format!("http://{}", agent.api),
+        "POST",
+        "/v1/snapshots",
+        &[("authorization", &agent.authorization)],
+        "",
+    )?;
     Ok(serde_json::from_str::<Value>(&reply.body)?["position"].as_u64())
 }
 

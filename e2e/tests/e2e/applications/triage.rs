@@ -1,7 +1,5 @@
 //! The local part of the triage guide, as written. It installs the packages and downloads the model.
 
-use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -32,7 +30,7 @@ fn tickets_are_decided_as_the_guide_says() -> Result<()> {
     let mut session = Session::of_command(&mut shell, &example.join(".decree"), true)?.ready()?;
     follow(&mut terminal, &session, &["rules", "model"], requests)?;
     check_bad_input(&session)?;
-    check_recovery(&session, &example)?;
+    check_recovery(&session)?;
     ensure!(session.interrupt()? && !session.output().contains("DIVERGED"), "the copies differ");
     ensure!(!session.output().contains("SHARED FILE"), "the copies share a file");
     lint_example(&example, "triage")
@@ -50,15 +48,12 @@ fn check_bad_input(session: &Session) -> Result<()> {
 }
 
 /// Restores one copy of each class from a snapshot.
-fn check_recovery(session: &Session, example: &Path) -> Result<()> {
+fn check_recovery(session: &Session) -> Result<()> {
     let states =
         || session.settled()?.iter().map(|(agent, _)| agent.get("/state")).collect::<Result<Vec<_>>>();
     let before = states()?;
     for agent in session.agents()?.iter().filter(|agent| agent.name.ends_with("-1")) {
-        let token =
-            fs::read_to_string(example.join(format!(".decree/{}/config/local-api-token", agent.name)))?;
-        let bearer = format!("Bearer {}", token.trim());
-        let headers = [("authorization", bearer.as_str())];
+        let headers = [("authorization", agent.authorization.as_str())];
         let reply = send(&format!("http://{}", agent.api), "POST", "/v1/snapshots", &headers, "")?;
         ensure!(reply.status < 300, "{reply:?}");
         let position = |pointer: &str| Ok(agent.status()?.pointer(pointer).and_then(Value::as_u64));

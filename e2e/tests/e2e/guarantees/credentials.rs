@@ -12,6 +12,7 @@ use decree_e2e::fixtures::agents::{Agent, ensure_same_commands_once, status_of};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::namespace::Namespace;
 use decree_e2e::fixtures::oauth::{self, TokenEndpoint};
+use decree_wire::document::local_api::TOKEN_FILE;
 use serde_json::{Value, json};
 
 pub(crate) const ENGINE: &str = "ledger";
@@ -47,7 +48,7 @@ fn wrong_passwords_are_reported_and_rotation_needs_no_restart() -> Result<()> {
             "the sidecar configuration Secret lacks the agents' password"
         );
         ensure!(
-            written["data"].as_object().is_some_and(|data| data.len() == 3),
+            written["data"].as_object().is_some_and(|data| data.len() == 4 && data.contains_key(TOKEN_FILE)),
             "the Secret has unexpected keys"
         );
 

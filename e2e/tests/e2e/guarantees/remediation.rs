@@ -90,13 +90,25 @@ fn services_that_bypass_the_log_and_outdated_pods_are_reported() -> Result<()> {
         wait_no_condition(namespace, "Bypassed")?;
 
         // The test cluster does not enforce NetworkPolicies, so only the object can be checked.
-        engine["spec"]["agents"][0]["replicate"]["isolate"] = json!(true);
-        namespace.apply(&engine.to_string())?;
         let policy = namespace.wait("a NetworkPolicy", TIMEOUT, || {
             namespace.get_json("networkpolicy", &format!("decree-{ENGINE}.opa")).map(Some)
         })?;
         let ports = policy["spec"]["ingress"][0]["ports"].to_string();
         ensure!(ports.contains("8180") && ports.contains("8182") && !ports.contains("8181"), "{ports}");
+        let annotate = |annotation| namespace.kubectl(&["annotate", "service", "named", annotation]);
+        annotate("prometheus.io/port=8181")?;
+        namespace.wait_engine_message(
+            ENGINE,
+            "Advice",
+            &["Service named has prometheus.io/port"],
+            TIMEOUT,
+        )?;
+        annotate("prometheus.io/port-")?;
+        namespace.wait("no advice about the scrape", TIMEOUT, || {
+            let status = namespace.get_json("decisionengine", ENGINE)?["status"].to_string();
+            Ok((!status.contains("prometheus.io/port")).then_some(()))
+        })?;
+        yield_to_a_plugin_s_policy(namespace)?;
         engine["spec"]["agents"][0]["replicate"]["isolate"] = json!(false);
         namespace.apply(&engine.to_string())?;
         namespace.wait("no NetworkPolicy", TIMEOUT, || {
@@ -238,6 +250,35 @@ fn evict(namespace: &Namespace, pod: &str) -> Result<()> {
         .cluster()
         .kubectl_with_input(&["create", "--raw", &path, "-f", "-"], &eviction.to_string())
         .map(drop)
+}
+
+/// Needs Decree's NetworkPolicy, and ends with it. The CRD stays, because it is harmless without objects.
+fn yield_to_a_plugin_s_policy(namespace: &Namespace) -> Result<()> {
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let crd = json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "ciliumnetworkpolicies.cilium.io"},
+        "spec": {
+            "group": "cilium.io", "scope": "Namespaced",
+            "names": {"kind": "CiliumNetworkPolicy", "plural": "ciliumnetworkpolicies"},
+            "versions": [{"name": "v2", "served": true, "storage": true, "schema": schema}],
+        },
+    });
+    namespace.apply(&crd.to_string())?;
+    let policy =
+        json!({"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "web"}});
+    namespace.wait("the CRD", TIMEOUT, || namespace.apply(&policy.to_string()).map(Some))?;
+    namespace.wait_engine_message(
+        ENGINE,
+        "IsolationMissing",
+        &["ciliumnetworkpolicies.cilium.io/web"],
+        TIMEOUT,
+    )?;
+    ensure!(names(namespace, "networkpolicy")?.is_empty(), "Decree's policy would loosen that one");
+    namespace.kubectl(&["delete", "ciliumnetworkpolicies", "web"])?;
+    wait_no_condition(namespace, "IsolationMissing")?;
+    ensure!(names(namespace, "networkpolicy")?.len() == 1, "the port stays open");
+    Ok(())
 }
 
 fn wait_no_condition(namespace: &Namespace, condition: &str) -> Result<()> {

@@ -195,8 +195,9 @@ impl Deployment for Pods<'_> {
         self.namespace.wait_rollout(&format!("deployment/{ENGINE}"))?;
         for agent in self.agents()? {
             let rollout = agent.status()?["rollout"].take();
+            // The first start has number 1.
             ensure!(
-                rollout["role"] == "Active" && rollout["active"]["number"] == 1,
+                rollout["role"] == "Active" && rollout["active"]["number"] == 2,
                 "{}: {rollout}",
                 agent.pod
             );

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Request;
 use decree_e2e::cluster::images::{self, Image};
-use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::fixtures::agents::{Agent, is_serving};
 use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests;
@@ -32,6 +32,8 @@ fn a_row_that_is_changed_in_one_pod_is_reported_and_enters_no_snapshot_and_no_re
         let mut deployment = manifests::with_state_volume(deployment(namespace)?, &["/state/app.db"]);
         namespace.apply(&deployment.to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
+        let newest_snapshot = || anyhow::Ok(agents[2].status()?["snapshots"]["newest"]["position"].as_u64());
+        let first_start = newest_snapshot()?;
         book(namespace, "/late", "1")?;
         wait_bookings(namespace, &agents, &json!([["late", 0]]))?;
 
@@ -47,16 +49,18 @@ fn a_row_that_is_changed_in_one_pod_is_reported_and_enters_no_snapshot_and_no_re
         book(namespace, "/bookings", "2")?;
         let expected = json!([["late", 0], ["prompt", 0]]);
         Cli::new(namespace)?.script(&format!("decree snapshot {ENGINE} -n shop"))?;
-        namespace.wait("a snapshot", TIMEOUT, || {
-            Ok(agents[2].status()?["snapshots"]["newest"].is_object().then_some(()))
+        namespace.wait("the snapshot", TIMEOUT, || Ok((newest_snapshot()? > first_start).then_some(())))?;
+        namespace.wait("the pod to be withdrawn", TIMEOUT, || {
+            Ok((!is_serving(&namespace.get_json("pod", &changed.pod)?)).then_some(()))
         })?;
         namespace.delete_pod(&agents[2].pod)?;
-        namespace.wait_group(ENGINE, 3, 3, TIMEOUT)?;
-        let mut restored = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
+        let mut restored = namespace.wait_sidecars(ENGINE, 3, TIMEOUT)?;
         restored.retain(|agent| agents.iter().all(|old| old.pod != agent.pod));
-        ensure!(restored.first().context("find the new pod")?.status()?["snapshots"]["restored"].is_number());
         wait_bookings(namespace, &restored, &expected)?;
-        ensure!(changed.read_after_barrier("/bookings")? != expected, "the changed pod was rebuilt");
+        let position =
+            restored.first().context("find the new pod")?.status()?["snapshots"]["restored"].as_u64();
+        ensure!(position > first_start, "the new pod restored {position:?}");
+        ensure!(changed.application(PORT).get_json("/bookings")? != expected, "the changed pod was rebuilt");
 
         deployment["spec"]["template"]["spec"]["containers"][0]["env"] = environment("2");
         namespace.apply(&deployment.to_string())?;

@@ -1,5 +1,6 @@
 //! Upgrades an installation from the previous release and rolls it back, and opens the stored data of every release.
 
+mod defaults;
 mod handovers;
 mod levels;
 mod rolling;

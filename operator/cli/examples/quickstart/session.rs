@@ -12,6 +12,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde_json::Value;
 
+#[cfg(test)]
+#[path = "test_ports.rs"]
+pub(crate) mod test_ports;
+
 const TIMEOUT: Duration = Duration::from_secs(90);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,6 +38,9 @@ pub(crate) struct Agent {
     pub(crate) api: String,
     pub(crate) application_pid: Option<i32>,
     pub(crate) sidecar_pid: Option<i32>,
+    /// The `Authorization` header for all routes of the local API.
+    #[serde(skip)]
+    pub(crate) authorization: String,
 }
 
 impl Session {
@@ -46,8 +53,14 @@ impl Session {
 
     /// Runs a command that becomes `decree dev` with this state directory.
     pub(crate) fn of_command(command: &mut Command, state_dir: &Path, echo: bool) -> Result<Self> {
-        let mut process = command.stdout(Stdio::piped()).spawn().context("cannot run decree")?;
-        let lines = BufReader::new(process.stdout.take().context("no output")?).lines();
+        #[cfg(test)]
+        test_ports::with_test_ports(command);
+        let (reader, writer) = std::io::pipe()?;
+        let process = command.stdout(writer.try_clone()?).stderr(writer).spawn().context("cannot run decree");
+        // The reader sees the end only once `command` has closed its copies.
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let process = process?;
+        let lines = BufReader::new(reader).lines();
         let output = Arc::default();
         let session =
             Self { process, url: String::new(), state_dir: state_dir.into(), output: Arc::clone(&output) };
@@ -75,6 +88,8 @@ impl Session {
             Ok((url.is_some() || self.process.try_wait()?.is_some()).then_some(()))
         });
         if started.is_err() || self.url.is_empty() {
+            // Its last lines may still be in the pipe.
+            std::thread::sleep(POLL_INTERVAL * 10);
             bail!("decree dev did not become ready:\n{}", self.output());
         }
         Ok(self)
@@ -85,7 +100,15 @@ impl Session {
     }
 
     pub(crate) fn agents(&self) -> Result<Vec<Agent>> {
-        Ok(serde_json::from_slice(&std::fs::read(self.state_dir.join("agents.json"))?)?)
+        let mut agents: Vec<Agent> =
+            serde_json::from_slice(&std::fs::read(self.state_dir.join("agents.json"))?)?;
+        for agent in &mut agents {
+            // An earlier release has no token by default.
+            let token =
+                std::fs::read_to_string(self.state_dir.join(&agent.name).join("config/local-api-token"));
+            agent.authorization = format!("Bearer {}", token.unwrap_or_default());
+        }
+        Ok(agents)
     }
 
     /// The base URL for the clients of one of several classes.

@@ -183,6 +183,11 @@ impl Agent {
         self.reorders.get().then(|| self.root.join("order.jsonl"))
     }
 
+    /// The application's `TMPDIR`. Its path is short enough for a Unix socket.
+    pub(super) fn temporary_dir(&self) -> PathBuf {
+        self.socket_dir.join("tmp")
+    }
+
     /// The application's own directory.
     pub(super) fn files_dir(&self) -> PathBuf {
         self.root.join("files")

@@ -80,8 +80,6 @@ pub(super) struct Launch {
     pub(super) has_volume: bool,
     /// Whether restoring a snapshot differs from delivering every command again.
     pub(super) has_snapshot_source: bool,
-    /// Whether `rollout.initialState` is `FirstPod`.
-    pub(super) shares_first_start: bool,
     pub(super) has_state_check: bool,
     /// Whether that check compares the application's files.
     pub(super) compares_files: bool,
@@ -147,7 +145,7 @@ impl Configuration {
     ) -> Result<Self> {
         let mut object = spec.engine.clone();
         let mut files = spec.files()?;
-        local_api::add_token(&object.spec, None, &mut files);
+        local_api::add_token(None, &mut files);
         let stand_ins = replace_urls(&mut object, spec, upstreams);
         let mut engine = validate(&object).map_err(|problem| anyhow!(problem.message))?;
         for upstream in &mut engine.features.upstreams {
@@ -160,6 +158,9 @@ impl Configuration {
         let place =
             |position: &u64| Place { log: Incarnation(saved.id.clone()), position: Position(*position) };
         document.skips.skipped = saved.skipped.iter().map(place).collect();
+        document.restrict_local_api = object.spec.restrict_local_api;
+        // The spec decides that, in `await_first_copies`.
+        document.each_pod = object.spec.agents.iter().map(|agent| agent.class.clone()).collect();
         document.stand_ins = stand_ins.into_keys().collect();
         for rollout in document.rollouts.values_mut() {
             rollout.stores_origin = true;
@@ -201,7 +202,6 @@ impl Configuration {
                     .iter()
                     .map(|upstream| (upstream.name.clone(), upstream.record))
                     .collect(),
-                shares_first_start: class.shares_first_start(),
                 has_state_check: class.app.state_check.is_some() || class.app.volume_check.is_some(),
                 compares_files: class.app.volume_check.is_some(),
                 file_check_ms: document.file_checks.get(&local.name).copied(),

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use decree_wire::hook::{ADDRESSES_VARIABLE, Runtime};
+use decree_wire::hook::{ADDRESSES_VARIABLE, Runtime, quote_for_jvm};
 
 use super::agent::Agent;
 use super::spec::LocalSpec;
@@ -23,7 +23,13 @@ pub(super) fn install(agent: &Agent, runtime: Runtime) -> Result<Vec<(&'static s
     };
     let unset = runtime.defaults().iter().filter(|(name, _)| env::var_os(name).is_none());
     let defaults = unset.map(|(name, value)| (*name, (*value).to_owned()));
-    Ok(defaults.chain([(runtime.variable(), runtime.value(directory, &existing))]).collect())
+    let mut value = runtime.value(directory, &existing);
+    if runtime == Runtime::Java {
+        // The JVM disregards `TMPDIR`.
+        let option = quote_for_jvm(format!("-Djava.io.tmpdir={}", agent.temporary_dir().display()));
+        value = format!("{option} {value}");
+    }
+    Ok(defaults.chain([(runtime.variable(), value)]).collect())
 }
 
 /// The variable that tells the hook which `addresses` lead to its class. It keeps those of the inherited value.

@@ -102,7 +102,7 @@ pub(crate) struct Options {
     /// docs/how-to/find-divergence.md#check-a-replay.
     #[arg(long)]
     pub(super) check_replay: bool,
-    /// Let the copies write to this file or directory together, because it holds no state. Repeat it for several
+    /// Let the copies share this file or directory, because it holds no state or no command changes it. Repeat it for several
     #[arg(long, value_name = "PATH")]
     pub(super) allow_shared: Vec<PathBuf>,
     /// Start one copy of a program as this upstream. It must listen on {port}. Repeat it for several
@@ -233,8 +233,8 @@ pub(crate) struct SpecFlags {
     /// Sets `rollout.strategy: Handover`. Without it, SIGHUP stops `decree dev`.
     #[arg(long)]
     pub(super) handover: bool,
-    /// Let one copy make the first start, and the others restore its state. Use it if that start creates
-    /// secrets, seed rows or timestamps. Needs snapshot.http or snapshot.volume
+    /// Let one copy make the first start, and the others restore its state. That is the default of a new log, so this
+    /// only overrides a manifest's EachPod. Needs snapshot.http or snapshot.volume
     ///
     /// Sets `rollout.initialState: FirstPod`.
     #[arg(long)]

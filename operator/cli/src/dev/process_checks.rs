@@ -3,13 +3,12 @@
 //! Copies that share their state always agree, and so do copies that have all lost it.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, bail};
 use decree_operator::model::reasons::Group;
-use decree_sidecar::hook::written_list;
 use tokio::time::sleep;
 
 use super::class::Class;
@@ -18,11 +17,11 @@ use super::console::{Topic, announce, recap, report};
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
 
+pub(super) mod before_commands;
 mod databases;
 mod open_files;
 mod shared_files;
 mod workers;
-mod written_files;
 
 use open_files::{OpenFiles, Target};
 use shared_files::SharedFiles;
@@ -44,8 +43,6 @@ pub(super) struct ProcessChecks<'a> {
     started: OnceCell<SystemTime>,
     workers: RefCell<Workers>,
     reported_files: RefCell<BTreeSet<PathBuf>>,
-    /// The reported files that only the hooks' lists have shown.
-    reported_writes: RefCell<BTreeSet<PathBuf>>,
     has_reported_database: Cell<bool>,
     has_explained_workers: Cell<bool>,
     has_reported_uncompared: Cell<bool>,
@@ -75,7 +72,6 @@ impl<'a> ProcessChecks<'a> {
             started: OnceCell::new(),
             workers: RefCell::default(),
             reported_files: RefCell::default(),
-            reported_writes: RefCell::default(),
             has_reported_database: Cell::new(false),
             has_explained_workers: Cell::new(false),
             has_reported_uncompared: Cell::new(false),
@@ -119,21 +115,15 @@ impl<'a> ProcessChecks<'a> {
             allowed: self.allowed.to_vec(),
         };
         let checks_databases = is_thorough && !self.has_reported_database.get();
-        let agents = self.classes.iter().flat_map(|class| class.agents);
-        let lists: Vec<PathBuf> = agents.map(|agent| written_list(&agent.socket_dir)).collect();
         let read = move || {
-            // First, so that the search below also finds each of these files that it can.
-            let mut written = if is_thorough { written_files::find(&lists) } else { BTreeMap::new() };
-            written.retain(|file, _| search.counts_written(file));
             let opened = OpenFiles::of_copies(copies);
             let files = search.find(&opened, &open_files::written_by(&upstreams));
             let database = if checks_databases { databases::find_shared(&opened) } else { None };
-            (opened, files, written, database)
+            (opened, files, database)
         };
-        let Ok((opened, files, written, database)) = tokio::task::spawn_blocking(read).await else { return };
+        let Ok((opened, files, database)) = tokio::task::spawn_blocking(read).await else { return };
 
         self.report_files(&files);
-        self.report_written(&written);
         if let Some(warning) = database {
             self.has_reported_database.set(true);
             report(Group::CopiesDiffer, &warning);
@@ -180,18 +170,6 @@ impl<'a> ProcessChecks<'a> {
             self.state.add_shared_file(file).unwrap_or_else(|error| announce(&format!("{error:#}")));
             for agent in self.classes.iter().flat_map(|class| class.agents) {
                 agent.replay_refusal.get_or_init(|| why.clone());
-            }
-        }
-    }
-
-    /// Only warns, because such a file may be a cache or an output that no command reads.
-    fn report_written(&self, written: &BTreeMap<PathBuf, String>) {
-        let mut reported = self.reported_writes.borrow_mut();
-        for (file, route) in written.iter().filter(|(file, _)| !self.reported_files.borrow().contains(*file))
-        {
-            if reported.len() < MAX_REPORTED_FILES && reported.insert(file.clone()) {
-                let why = shared_files::explain_written(file, route);
-                report(Group::CopiesDiffer, &format!("SHARED FILE: {why}"));
             }
         }
     }

@@ -8,21 +8,27 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
-use decree_wire::hook::REPORT_WRITES_VARIABLE;
+use decree_sidecar::hook::{awaits_seed, refused_list};
+use decree_wire::hook::WRITABLE_VARIABLE;
 use decree_wire::rollout::REVISION_VARIABLE;
 use http::Method;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::agent::{Agent, Duty};
 use super::configuration::Launch;
+use super::options::Options;
 use super::process::{self, Process, TERMINATION_GRACE};
+use super::process_checks::before_commands;
 use super::state::remove_dir;
+use super::writable::{self, Writable};
 use super::{console, exit_check, hook, ports};
 use crate::client::sidecar::{Connection, status_code};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between looks at the files that the hook shares with the sidecar.
+const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Longer than an election takes by default, so that killing the leader shows a failover.
@@ -41,8 +47,7 @@ const VOLUME_MARKER: &str = ".decree";
 pub(super) struct Supervisor<'a> {
     agent: &'a Agent,
     launch: &'a Launch,
-    start_timeout: Duration,
-    verbose: bool,
+    options: &'a Options,
     /// Until the application has listened once, its failure ends the run.
     has_listened: Cell<bool>,
     backoff: RefCell<ExponentialBackoff>,
@@ -53,12 +58,11 @@ pub(super) struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    pub(super) fn new(agent: &'a Agent, launch: &'a Launch, start_timeout: Duration, verbose: bool) -> Self {
+    pub(super) fn new(agent: &'a Agent, launch: &'a Launch, options: &'a Options) -> Self {
         Self {
             agent,
             launch,
-            start_timeout,
-            verbose,
+            options,
             has_listened: false.into(),
             backoff: restart_delays().into(),
             exit: None,
@@ -77,11 +81,15 @@ impl<'a> Supervisor<'a> {
 
     /// Each round corresponds to a pod. The Raft log outlives it, but the replica's journal does not.
     pub(super) async fn run(&self, stop: &CancellationToken) -> Result<()> {
+        let writable = Writable::new(self.agent, &self.options.allow_shared)?;
+        if let Some(why) = before_commands::find_database(self.launch.hook, &writable) {
+            bail!(why);
+        }
         let hook = self.launch.hook.map(|runtime| hook::install(self.agent, runtime));
         let mut variables = hook.transpose()?.unwrap_or_default();
         if self.launch.hook.is_some() {
             variables.push(hook::class_addresses(&self.class_addresses));
-            variables.push((REPORT_WRITES_VARIABLE, "1".into()));
+            variables.push((WRITABLE_VARIABLE, writable.pattern().to_owned()));
         }
         let files = self.agent.files_dir();
         // An earlier run may have had another engine.
@@ -101,7 +109,7 @@ impl<'a> Supervisor<'a> {
             let ((), sidecar, application) = tokio::join!(
                 replace,
                 cancel_on_exit(&pod, Box::pin(self.keep_sidecar(&uid, &pod))),
-                cancel_on_exit(&pod, Box::pin(self.keep_application(&uid, &variables, &pod))),
+                cancel_on_exit(&pod, Box::pin(self.keep_application(&uid, &variables, &writable, &pod))),
             );
             sidecar.and(application)?;
         }
@@ -137,6 +145,7 @@ impl<'a> Supervisor<'a> {
         &self,
         uid: &str,
         variables: &[(&str, String)],
+        writable: &Writable,
         pod: &CancellationToken,
     ) -> Result<()> {
         let name = &self.agent.name;
@@ -155,12 +164,15 @@ impl<'a> Supervisor<'a> {
         while !pod.is_cancelled() {
             self.agent.ensure_may_replay()?;
             let started = Instant::now();
+            remove_dir(&self.agent.temporary_dir())?;
+            std::fs::create_dir(self.agent.temporary_dir())?;
             let mut command = self.application_command();
+            command.env("TMPDIR", self.agent.temporary_dir());
             command.envs(variables.iter().cloned());
             command.env("DECREE_DATABASE_LIST", self.agent.database_list());
             let mut application = Process::spawn(&mut command, name, str::to_owned)?;
             self.agent.application_pid.set(application.id());
-            let cause = pod.run_until_cancelled(self.watch(&mut application)).await;
+            let cause = pod.run_until_cancelled(Box::pin(self.watch(&mut application, writable))).await;
             self.agent.application_pid.set(None);
             self.agent.is_starting.set(true);
             if self.agent.checks_exit.take() && cause.is_none() && self.launch.has_volume {
@@ -203,21 +215,27 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Waits until the application must be restarted, and returns why.
-    async fn watch(&self, application: &mut Process) -> Result<String> {
+    async fn watch(&self, application: &mut Process, writable: &Writable) -> Result<String> {
         let port = self.agent.application.port();
-        let addresses = [self.agent.application, (Ipv6Addr::LOCALHOST, port).into()];
         let unfit = async {
-            if timeout(self.start_timeout, ports::listening(&addresses)).await.is_err() {
-                return format!("did not listen on port {port} within {:?}", self.start_timeout);
+            if let Some(cause) = self.wait_until_listening().await {
+                return Ok(cause);
             }
-            self.has_listened.set(true);
+            if !self.has_listened.replace(true) {
+                let open = before_commands::find_open(self.agent, writable);
+                if let Some(why) = open.or_else(|| before_commands::find_database(self.launch.hook, writable))
+                {
+                    bail!(why);
+                }
+            }
             self.agent.is_starting.set(false);
             self.state_in_doubt().await;
-            "is in an unknown state".to_owned()
+            Ok("is in an unknown state".to_owned())
         };
         let (cause, has_exited) = tokio::select! {
+            why = self.refused_write() => bail!(why),
             status = application.exited() => (process::describe(status?), true),
-            cause = unfit => (cause, false),
+            cause = unfit => (cause?, false),
             () = self.agent.lost_worker.notified() => ("replaced its worker process".to_owned(), false),
         };
         if self.has_listened.get() || self.agent.duty.get() != Duty::Copy {
@@ -233,6 +251,35 @@ impl<'a> Supervisor<'a> {
             bail!("{program} {cause} before it listened on port {port} ({name}). {advice}");
         }
         bail!("{program} {cause} ({name}). {advice} If it only starts slowly, raise --start-timeout.")
+    }
+
+    /// Returns what the application did instead, if it does not listen in time.
+    async fn wait_until_listening(&self) -> Option<String> {
+        let port = self.agent.application.port();
+        let addresses = [self.agent.application, (Ipv6Addr::LOCALHOST, port).into()];
+        let limit = Duration::from_secs(self.options.start_timeout);
+        let expired = async {
+            // The application may be waiting for the log, as during an import.
+            while awaits_seed(&self.agent.socket_dir) {
+                sleep(HOOK_POLL_INTERVAL).await;
+            }
+            sleep(limit).await;
+        };
+        tokio::select! {
+            () = ports::listening(&addresses) => None,
+            () = expired => Some(format!("did not listen on port {port} within {limit:?}")),
+        }
+    }
+
+    /// Waits until the hook stops a command that would write a shared file, and explains that.
+    async fn refused_write(&self) -> String {
+        loop {
+            let list = std::fs::read(refused_list(&self.agent.socket_dir)).unwrap_or_default();
+            if let Some(why) = writable::explain_refusal(&String::from_utf8_lossy(&list)) {
+                return why;
+            }
+            sleep(HOOK_POLL_INTERVAL).await;
+        }
     }
 
     /// Waits for two failed probes in a row, because the sidecar may not have noticed a new instance at the first.
@@ -264,7 +311,7 @@ impl<'a> Supervisor<'a> {
         {
             command.env_remove(name);
         }
-        let filter = if self.verbose { "info,openraft=error" } else { QUIET_FILTER };
+        let filter = if self.options.verbose { "info,openraft=error" } else { QUIET_FILTER };
         command.env("DECREE_LOG", std::env::var_os("DECREE_LOG").unwrap_or(filter.into()));
         command.envs(launch.environment.iter().cloned()).arg("--");
         command.envs(agent.revision.borrow().clone().map(|revision| (REVISION_VARIABLE, revision)));

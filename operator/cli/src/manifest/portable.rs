@@ -56,8 +56,8 @@ pub(crate) fn spec(engine: &DecisionEngine) -> Value {
         }
         portable["subscriptions"] = json!(subscriptions);
     }
-    if spec.restrict_local_api {
-        portable["restrictLocalApi"] = json!(true);
+    if let Some(is_restricted) = spec.restrict_local_api {
+        portable["restrictLocalApi"] = json!(is_restricted);
     }
     if spec.snapshots.is_some() {
         portable["snapshots"] = json!({});

@@ -2,6 +2,7 @@
 //!
 //! They work on JSON, so that fields of newer Kubernetes versions and other controllers' kinds are kept.
 
+pub(crate) use decree_operator::remediation::bypass::SCRAPED_PORT;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -15,7 +16,6 @@ use crate::manifest::Object;
 /// The kind of KEDA's autoscaler.
 pub(crate) const KEDA: &str = "ScaledObject";
 /// The annotation by which common Prometheus configurations find the port to scrape.
-pub(crate) const SCRAPED_PORT: &str = "prometheus.io/port";
 /// A pod's label `controller-revision-hash` has the StatefulSet's name and 11 more characters, and holds 63.
 pub(crate) const MAX_STATEFUL_SET_NAME: usize = 52;
 

@@ -73,8 +73,10 @@ fn data_that_is_saved_at_the_end_of_a_run_is_kept() {
 #[ignore = "needs Python: cargo verify --full"]
 fn ignored_data_at_exit_and_a_possible_log_pass_the_replay_check() {
     let directory = tempdir().unwrap();
-    let mut session =
-        launch(&directory, &["--state-in-dir", "--check-replay", "--state-check-ignore=/app.db/orders"]);
+    let mut session = launch(
+        &directory,
+        &["--no-hook", "--state-in-dir", "--check-replay", "--state-check-ignore=/app.db/orders"],
+    );
     post(&session, &["/orders/a", "/buffered", "/lines"]);
     assert!(session.interrupt().unwrap());
     wait_output(&session, "warning: SHARED FILE");
@@ -84,17 +86,16 @@ fn ignored_data_at_exit_and_a_possible_log_pass_the_replay_check() {
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn a_bare_run_names_uncompared_data_shared_files_and_an_mcp_session() {
+fn a_run_without_the_hook_names_uncompared_data_shared_files_and_an_mcp_session() {
     let directory = tempdir().unwrap();
-    let outside = tempdir().unwrap();
-    let mut session = launch(&directory, &["env", &format!("OUTSIDE={}/home.db", outside.path().display())]);
-    post(&session, &["/mcp", "/mcp", "/orders/a", "/lines", "/outside"]);
+    let mut session = launch(&directory, &["--no-hook"]);
+    post(&session, &["/mcp", "/mcp", "/orders/a", "/lines"]);
     wait_output(&session, "(Mcp-Session-Id)");
     session.settled().unwrap();
     assert!(session.interrupt().unwrap());
-    wait_output(&session, "--state-in-dir -- env");
+    wait_output(&session, "--state-in-dir -- python3");
     let output = output_before_findings(&session);
-    for text in ["orders.jsonl has changed", "home.db, so each command", "(Mcp-Session-Id)"] {
+    for text in ["orders.jsonl has changed", "(Mcp-Session-Id)"] {
         assert_eq!(output.matches(text).count(), 1, "{text}: {output}");
     }
 }

@@ -70,12 +70,21 @@ fn a_direct_call_is_the_first_suspect_and_the_corrected_command_makes_it_once() 
 
 #[test]
 #[ignore = "needs Python: cargo verify --full"]
-fn a_direct_call_and_a_written_file_only_warn_until_they_are_accepted() {
+fn a_direct_call_only_warns_until_it_is_accepted() {
     let directory = tempdir().unwrap();
     let bank = Bank::start();
     let run = |flags: &[&str]| {
         let variable = bank.variable();
-        let command = ["--check-replay", "--reset", "--agents=2", "env", &variable, "python3", PITFALLS];
+        let command = [
+            "--check-replay",
+            "--reset",
+            "--agents=2",
+            "--allow-shared=session.json",
+            "env",
+            &variable,
+            "python3",
+            PITFALLS,
+        ];
         let mut session = start(directory.path(), &[flags, &command].concat());
         post(&session, "/refunds");
         post(&session, "/sessions");
@@ -85,9 +94,8 @@ fn a_direct_call_and_a_written_file_only_warn_until_they_are_accepted() {
     };
     let session = run(&[]);
     wait_output(&session, &format!("each replay repeats the direct calls to {}", bank.address));
-    wait_output(&session, "SHARED FILE: POST /sessions writes ");
     wait_output(&session, &format!("--allow-direct {}", bank.address));
 
-    let output = run(&[&format!("--allow-direct={}", bank.address), "--allow-shared=session.json"]).output();
+    let output = run(&[&format!("--allow-direct={}", bank.address)]).output();
     assert!(!output.contains("DirectCall") && !output.contains("SHARED FILE"), "{output}");
 }

@@ -1,6 +1,7 @@
 //! What `decree dev` finds in its copies' processes: shared data files and replaced workers.
 
 use std::path::Path;
+use std::process::Command;
 
 use crate::session::Session;
 use crate::support::{client, run, start};
@@ -16,16 +17,58 @@ fn order(session: &Session) {
 
 fn rows(database: &Path) -> String {
     let count = "import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).execute('select count(*) from orders').fetchone())";
-    let output = std::process::Command::new("python3").args(["-c", count]).arg(database).output().unwrap();
+    let output = Command::new("python3").args(["-c", count]).arg(database).output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+/// Runs `decree dev` until it stops by itself, and checks that it names `shop.db` and the flag.
+fn assert_stops(directory: &Path, flags: &[&str], cause: &str) {
+    let (code, _, error) = run(directory, &[&["dev", "--listen=0", "--state-dir=state"], flags].concat());
+    assert!(code == 1 && error.contains(cause) && error.contains("--allow-shared shop.d"), "{error}");
 }
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn a_shared_database_is_named_and_neither_the_check_nor_the_next_run_replays_into_it() {
+fn the_hook_stops_a_command_before_it_writes_a_shared_database_and_the_next_run_applies_it() {
+    for mode in ["per-request", "pooled"] {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let create = "import sqlite3; sqlite3.connect('shop.db').execute('create table orders (id integer primary key)')";
+        assert!(
+            Command::new("python3").args(["-c", create]).current_dir(directory).status().unwrap().success()
+        );
+        let session = start(directory, &["python3", SHOP, mode, "shop.db"]);
+        drop(client().post(format!("{}/orders", session.url)).send_empty());
+        wait_output(&session, "POST /orders was stopped before it wrote ");
+        wait_output(&session, "--allow-shared shop.db");
+        wait_no_processes(directory);
+        assert_stops(directory, &["python3", SHOP, mode, "shop.db"], "was stopped");
+        assert_eq!(rows(&directory.join("shop.db")), "0");
+
+        let session = start(directory, &["python3", SHOP, mode, "{dir}/shop.db"]);
+        session.settled().unwrap();
+        assert_eq!(rows(&directory.join("state/agent-1/files/shop.db")), "1");
+    }
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn without_a_hook_an_open_file_or_a_database_in_the_project_stops_the_start_unless_it_is_allowed() {
     let directory = tempfile::tempdir().unwrap();
-    let database = directory.path().join("shop.db");
-    let command = ["python3", SHOP, "per-request", "shop.db"];
+    let directory = directory.path();
+    assert_stops(directory, &["--no-hook", "python3", SHOP, "pooled", "shop.data"], "has opened");
+    std::fs::rename(directory.join("shop.data"), directory.join("shop.db")).unwrap();
+    let command = ["--no-hook", "python3", SHOP, "per-request", "shop.db"];
+    assert_stops(directory, &command, "may write to");
+    order(&start(directory, &[&["--allow-shared=shop.db"], &command[..]].concat()));
+    assert_eq!(rows(&directory.join("shop.db")), "3");
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn a_database_that_a_command_has_created_is_named_and_nothing_is_replayed_into_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let command = ["--no-hook", "python3", SHOP, "per-request", "shop.db"];
     let mut session = start(directory.path(), &[&[RULE, "--check-replay"], &command[..]].concat());
     order(&session);
     assert!(!session.interrupt().unwrap());
@@ -40,25 +83,19 @@ fn a_shared_database_is_named_and_neither_the_check_nor_the_next_run_replays_int
     let (code, _, error) =
         run(directory.path(), &[&["dev", "--listen=0", "--state-dir=state", RULE], &command[..]].concat());
     assert!(code == 1 && error.contains("the log is not replayed") && error.contains("shop.db"), "{error}");
-    assert_eq!(rows(&database), "3");
-
-    let mut session = start(directory.path(), &[&[RULE, "--allow-shared=shop.db"], &command[..]].concat());
-    session.settled().unwrap();
-    assert!(session.interrupt().unwrap());
-    assert_eq!(rows(&database), "6");
+    assert_eq!(rows(&directory.path().join("shop.db")), "3");
 }
 
 #[test]
 #[ignore = "needs Python: cargo verify"]
 fn a_copy_is_not_rebuilt_into_a_shared_database_but_one_in_its_own_directory_passes() {
     let directory = tempfile::tempdir().unwrap();
-    // Only the copies' open files reveal this name.
-    let session = start(directory.path(), &[RULE, "python3", SHOP, "pooled", "shop.data"]);
+    let session = start(directory.path(), &[RULE, "--no-hook", "python3", SHOP, "per-request", "shop.db"]);
     order(&session);
     wait_output(&session, "SHARED FILE");
     session.agents().unwrap()[0].kill().unwrap();
     wait_no_processes(directory.path());
-    assert_eq!(rows(&directory.path().join("shop.data")), "3");
+    assert_eq!(rows(&directory.path().join("shop.db")), "3");
 
     let flags = [RULE, "--reset", "--check-replay", "python3", SHOP, "pooled", "{dir}/shop.db"];
     let mut session = start(directory.path(), &flags);

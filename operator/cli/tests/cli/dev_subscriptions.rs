@@ -322,6 +322,13 @@ fn an_added_class_starts_empty_and_a_loop_with_it_stops() {
     assert_eq!(spent.collect::<Value>(), json!([["agent-0", 2], ["audit-0", 1]]));
     // The comparison of copies finds an event's outcome in this way.
     let lookup = format!("http://{}/v1/commands/{}?source=", agents[1].0.api, report["lastCommand"]);
-    let command: Value = client().get(lookup).call().unwrap().body_mut().read_json().unwrap();
+    let command: Value = client()
+        .get(lookup)
+        .header("authorization", &agents[1].0.authorization)
+        .call()
+        .unwrap()
+        .body_mut()
+        .read_json()
+        .unwrap();
     assert_eq!(command["outcome"]["status"], 404, "{command}");
 }

@@ -4,7 +4,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::ports::with_test_ports;
 use crate::session::{Agent, Session};
 use crate::support::{DECREE, client, spawn, start, write_manifest};
 use crate::wait::{wait_equal_files, wait_for, wait_output};
@@ -93,13 +92,13 @@ fn a_row_that_a_read_changed_is_named_and_does_not_enter_the_next_revision() {
 fn files_that_differ_from_the_start_name_first_pod_and_then_pass_the_replay_check() {
     let directory = tempfile::tempdir().unwrap();
     let mut class = class_with_volume();
+    class["rollout"]["initialState"] = json!("EachPod");
     let session = launch(&directory, &class, &["env", "SEED=1"]).ready().unwrap();
     wait_output(&session, "FirstPod");
     drop(session);
 
-    class["rollout"]["initialState"] = json!("FirstPod");
     let flags = ["--reset", "--check-replay", "--state-check-ignore=/app.db/bookings/seen", "env", "SEED=1"];
-    let mut session = launch(&directory, &class, &flags).ready().unwrap();
+    let mut session = launch(&directory, &class_with_volume(), &flags).ready().unwrap();
     post(&session, "/bookings", "1");
     client().get(format!("{}/open", session.url)).call().unwrap();
     post(&session, "/late", "2");
@@ -239,6 +238,10 @@ fn several_workers_are_refused() {
 fn a_bare_command_is_enough_and_the_run_ends_with_a_corrected_one() {
     let directory = tempfile::tempdir().unwrap();
     let command = ["env", "SEED=1", "python3", BOOKINGS, "{dir}/app.db"];
+    // Without a snapshot, the log begins with a start of each copy, and keeps that.
+    let session = start(directory.path(), &command);
+    post(&session, "/bookings", "0");
+    drop(session);
     let mut session = start(directory.path(), &[&["--state-in-dir", "--"], &command[..]].concat());
     wait_output(&session, "using --replicate 'POST,PUT,PATCH,DELETE /' --deterministic python");
     wait_output(&session, "--first-pod --reset");
@@ -249,7 +252,7 @@ fn a_bare_command_is_enough_and_the_run_ends_with_a_corrected_one() {
 
     let mut decree = std::process::Command::new(DECREE);
     decree.current_dir(directory.path()).arg("dev").args(shlex::split(corrected).unwrap());
-    let session = Session::of_command(with_test_ports(&mut decree), &directory.path().join("state"), true);
+    let session = Session::of_command(&mut decree, &directory.path().join("state"), true);
     let session = session.unwrap().ready().unwrap();
     post(&session, "/bookings", "1");
     wait_equal_files(&session);

@@ -45,8 +45,16 @@ fn names(directory: &Path) -> Vec<String> {
 /// Returns the amount that is still available, and the payment's position.
 fn pay(session: &Session, id: &str, amount: u64) -> (u64, u64) {
     let (_, body) = session.write("POST", "/payments/ann", id, &amount.to_string()).unwrap();
-    let lookup = format!("http://{}/v1/commands/{id}", session.settled().unwrap()[0].0.api);
-    let command: Value = client().get(lookup).call().unwrap().body_mut().read_json().unwrap();
+    let (agent, _) = session.settled().unwrap().remove(0);
+    let lookup = format!("http://{}/v1/commands/{id}", agent.api);
+    let command: Value = client()
+        .get(lookup)
+        .header("authorization", agent.authorization)
+        .call()
+        .unwrap()
+        .body_mut()
+        .read_json()
+        .unwrap();
     let available = serde_json::from_str::<Value>(&body).unwrap()["available"].as_u64().unwrap();
     (available, command["position"].as_u64().unwrap())
 }

@@ -84,7 +84,7 @@ fn everyday_manifests_become_an_engine_that_passes_the_production_checks() {
     assert_eq!(class["app"], app);
     assert_eq!(engine["spec"]["snapshots"], json!({"retain": "168h"}));
     let replicate = json!({
-        "rules": [{"methods": ["PUT"], "pathPrefix": "/v1/", "key": {"segment": 3}}], "concurrency": 64, "isolate": true, "readYourWrites": true,
+        "rules": [{"methods": ["PUT"], "pathPrefix": "/v1/", "key": {"segment": 3}}], "concurrency": 64, "readYourWrites": true,
         "authorize": {"jwt": {"audiences": ["opa.shop"], "subjects": ["system:serviceaccount:ci:deploy"]}},
     });
     assert_eq!(class["replicate"], replicate);

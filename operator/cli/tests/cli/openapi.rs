@@ -21,13 +21,15 @@ use schema::{FILE, resolve, violations};
 /// Calls the first agent by the operations' IDs, and checks each response against the file.
 struct Client {
     api: String,
+    authorization: String,
     /// The operations whose success response has been checked.
     succeeded: BTreeSet<&'static str>,
 }
 
 impl Client {
     fn new(session: &Session) -> Self {
-        Self { api: session.agents().unwrap().remove(0).api, succeeded: BTreeSet::new() }
+        let agent = session.agents().unwrap().remove(0);
+        Self { api: agent.api, authorization: agent.authorization, succeeded: BTreeSet::new() }
     }
 
     /// Checks the response's status and headers, and returns it with the schema of its body.
@@ -40,7 +42,9 @@ impl Client {
         status: u16,
     ) -> (http::Response<ureq::Body>, &'static Value) {
         let (method, operation) = operations().find(|(_, operation)| operation["operationId"] == id).unwrap();
-        let mut request = Request::builder().method(method.to_uppercase().as_str());
+        let mut request = Request::builder()
+            .method(method.to_uppercase().as_str())
+            .header("authorization", &self.authorization);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
@@ -125,6 +129,7 @@ fn every_operation_responds_as_documented() {
     app: {{port: 8000}}
     apply: {{path: /payments/ann}}
     snapshot: {{http: {{save: /accounts, load: /accounts}}}}
+    rollout: {{initialState: EachPod}}
   snapshots: {{}}
   conflictFree: {{redis: {{url: 'redis://{silent}'}}}}
   upstreams: [{{name: hook, url: 'http://{silent}'}}]
@@ -150,7 +155,7 @@ fn every_operation_responds_as_documented() {
 
     std::fs::write(directory.join("history.decree"), &export).unwrap();
     let session = start(directory, &[&manifest, "--reset", "--from=history.decree", "--agents=1", &credit]);
-    client.api = Client::new(&session).api;
+    let mut client = Client { succeeded: client.succeeded, ..Client::new(&session) };
     client.send("importHistory", "/v1/import", &[], &export, 200);
 
     // An upstream's response has no schema, and the drain has no body and is only on the socket.

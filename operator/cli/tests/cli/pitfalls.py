@@ -8,7 +8,6 @@
 | `POST /uploads` | Stores an absolute path |
 | `POST /pids` | Stores the process ID |
 | `POST /lines` | Appends to a file in the working directory |
-| `POST /outside` | Writes to the database in `OUTSIDE` |
 | `POST /refunds` | Calls the URL in `BANK` |
 | `POST /quotes/ID` | Stores the answer of that URL |
 | `POST /sessions` | Rewrites a file in the working directory |
@@ -32,8 +31,8 @@ buffered: list[str] = []
 counter = itertools.count()
 
 
-def store(table: str, value: str | float, file: str = f"{DIRECTORY}/app.db") -> None:
-    with closing(sqlite3.connect(file, timeout=60)) as database, database:
+def store(table: str, value: str | float) -> None:
+    with closing(sqlite3.connect(f"{DIRECTORY}/app.db", timeout=60)) as database, database:
         database.execute(f"create table if not exists {table} (id integer primary key, value)")
         database.execute(f"insert into {table} (value) values (?)", [value])
 
@@ -86,8 +85,6 @@ class Handler(BaseHTTPRequestHandler):
             case ["sessions"]:
                 with open("session.json", "w") as file:
                     file.write("{}")
-            case ["outside"]:
-                store("orders", "outside", os.environ["OUTSIDE"])
         self.reply()
 
 

@@ -50,11 +50,11 @@ class Shop(BaseHTTPRequestHandler):
         self.reply(409 if is_busy else 200)
 
 
-server = HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Shop)
-while MODE == "prefork" and os.fork():
-    os.wait()
 if MODE != "per-request":
     Shop.pool = connect()
 if MODE == "wal":
     Shop.pool.executescript("pragma journal_mode = wal; pragma busy_timeout = 0")
+server = HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Shop)
+while MODE == "prefork" and os.fork():
+    os.wait()
 server.serve_forever()

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::ports::with_test_ports;
 use crate::session::Session;
-use crate::wait::{output_of, wait_output, wait_snapshot};
+use crate::session::test_ports::with_test_ports;
+use crate::wait::{output_of, wait_for, wait_output};
 
 pub(crate) const DECREE: &str = env!("CARGO_BIN_EXE_decree");
 pub(crate) const ASSISTANT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/assistant.py");
@@ -92,7 +92,7 @@ pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
 pub(crate) fn spawn(decree: &mut Command, directory: &Path, state: &str, arguments: &[&str]) -> Session {
     let state = directory.join(state);
     decree.current_dir(directory).args(["dev", "--listen=0", "--state-dir"]).arg(&state).args(arguments);
-    Session::of_command(with_test_ports(decree), &state, true).unwrap()
+    Session::of_command(decree, &state, true).unwrap()
 }
 
 /// Runs the command line with which the `ended` run in `directory` has closed, and waits until it is ready.
@@ -102,17 +102,19 @@ pub(crate) fn start_corrected(directory: &Path, ended: &Session) -> Session {
     let (_, corrected) = output.lines().last().unwrap().split_once("decree dev ").unwrap();
     let mut decree = Command::new(DECREE);
     decree.current_dir(directory).arg("dev").args(shlex::split(corrected).unwrap());
-    Session::of_command(with_test_ports(&mut decree), &directory.join("state"), true)
-        .unwrap()
-        .ready()
-        .unwrap()
+    Session::of_command(&mut decree, &directory.join("state"), true).unwrap().ready().unwrap()
 }
 
-/// Asks the first agent for a snapshot, and waits until it has one.
+/// Asks the first agent for a snapshot, and waits until it has that.
 pub(crate) fn take_snapshot(session: &Session) {
     let agent = session.agents().unwrap().remove(0);
-    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
-    wait_snapshot(&agent);
+    let request = client().post(format!("http://{}/v1/snapshots", agent.api));
+    let mut accepted = request.header("authorization", &agent.authorization).send_empty().unwrap();
+    let accepted: serde_json::Value = serde_json::from_reader(accepted.body_mut().as_reader()).unwrap();
+    let wanted = accepted["position"].as_u64().unwrap();
+    wait_for("the snapshot", || {
+        Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64() >= Some(wanted))
+    });
 }
 
 /// The output of a run, without the findings that it repeats at its end.

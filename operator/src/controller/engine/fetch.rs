@@ -113,14 +113,14 @@ async fn credentials(
     let mut referenced = secrets::names(object);
     referenced.extend(spec.pulsar.iter().flat_map(pulsar::secret_names));
     let api_secret = labels::api_secret(&name.name);
-    referenced.extend(spec.restrict_local_api.then(|| api_secret.clone()));
+    referenced.insert(api_secret.clone());
     let secrets = context.secrets.get(&context.client, &name.namespace, referenced, refresh).await?;
     let mut credentials = secrets::resolve(object, &secrets);
     if let Some(spec) = &spec.pulsar {
         pulsar::resolve(spec, &secrets, &mut credentials);
     }
     let token = secrets.get(&api_secret).and_then(|data| data.as_ref()?.get(labels::API_TOKEN_KEY));
-    local_api::add_token(spec, token.map(Vec::as_slice), &mut credentials.files);
+    local_api::add_token(token.map(Vec::as_slice), &mut credentials.files);
     Ok(credentials)
 }
 

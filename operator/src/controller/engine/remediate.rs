@@ -36,7 +36,7 @@ use crate::remediation::evict::{
 };
 use crate::remediation::history::AwaitedReplacement;
 use crate::remediation::rollout::{Rollouts, inactive_agent};
-use crate::remediation::{bypass, divergence, lag, outdated, protection, uninjected};
+use crate::remediation::{bypass, divergence, isolation, lag, outdated, protection, uninjected};
 use crate::resources;
 
 /// Requeue delay when the pod list read just before an eviction disagrees with the watch cache.
@@ -72,7 +72,9 @@ pub(super) async fn remediate(
     let budgets = of_namespace(&context.stores.budgets, engine);
     protect(engine, fetched, &budgets, context, &mut result).await;
     let services = of_namespace(&context.stores.services, engine);
-    result.alerts.extend(bypass::bypassed(engine, &fetched.pods, &services));
+    let isolated = Box::pin(isolate(engine, fetched, context, &mut result)).await;
+    result.alerts.extend(bypass::bypassed(engine, &fetched.pods, &services, &isolated));
+    result.alerts.extend(bypass::blocked_scrapes(engine, &fetched.pods, &services, &isolated));
     result.alerts.extend(bypass::unresolved_port_name(&fetched.pods, &services));
     result.alerts.extend(divergence::advice(engine, &fetched.object, &fetched.view));
     result.alerts.extend(group_warnings(fetched));
@@ -109,24 +111,49 @@ async fn protect(
     context: &Context,
     result: &mut RemediationResult,
 ) {
-    let policies = of_namespace(&context.stores.policies, engine);
-    let guards = protection::plan(engine, &fetched.pods, budgets, &policies, disruption_allowance(fetched));
+    let guards = protection::plan(engine, &fetched.pods, budgets, disruption_allowance(fetched));
     let mut results = vec![];
     for budget in &guards.budgets {
         results.push(api::put(&engine.name, budget, context).await);
     }
-    for policy in &guards.policies {
-        results.push(api::put(&engine.name, policy, context).await);
-    }
     for (name, uid) in &guards.budgets_gone {
         results.push(api::delete::<PodDisruptionBudget>(&engine.name, name, uid, context).await);
-    }
-    for (name, uid) in &guards.policies_gone {
-        results.push(api::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
     }
     let failed = results.into_iter().filter_map(Result::err);
     result.problems.extend(failed.map(|message| Problem::transient("ApplyFailed", message)));
     result.alerts.extend(guards.alerts);
+}
+
+/// Returns the classes whose application's port is closed.
+async fn isolate(
+    engine: &Engine,
+    fetched: &Fetched,
+    context: &Context,
+    result: &mut RemediationResult,
+) -> Vec<String> {
+    let mut plugin_policy = None;
+    if !fetched.pods.is_empty() && engine.classes.iter().any(|class| class.isolates_by_default) {
+        match context.plugin_policies.find(&context.client, &engine.name.namespace).await {
+            Ok(found) => plugin_policy = found,
+            Err(message) => {
+                result.problems.push(Problem::transient("ApplyFailed", message));
+                return Vec::new();
+            }
+        }
+    }
+    let policies = of_namespace(&context.stores.policies, engine);
+    let plan = isolation::plan(engine, &fetched.pods, &policies, plugin_policy.as_deref());
+    let mut results = vec![];
+    for policy in &plan.policies {
+        results.push(api::put(&engine.name, policy, context).await);
+    }
+    for (name, uid) in &plan.gone {
+        results.push(api::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
+    }
+    let failed = results.into_iter().filter_map(Result::err);
+    result.problems.extend(failed.map(|message| Problem::transient("ApplyFailed", message)));
+    result.alerts.extend(plan.alerts);
+    plan.classes
 }
 
 /// How many members the engine's group can spare. `None` on the Kafka backend.

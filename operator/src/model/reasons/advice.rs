@@ -67,7 +67,7 @@ rows! {
         "The hook found code that it cannot make deterministic, or that slows the class down."
         "Change the code that the message names.";
     IsolationMissing [Warning]
-        "Your own NetworkPolicy selects the agents, so `isolate` creates none."
+        "A policy of yours may select the agents, so `isolate` creates none."
         "Make yours block the application's port, and turn `isolate` off.";
     LogTrimFailed []
         "The operator cannot trim the log topic."
@@ -144,6 +144,9 @@ rows! {
     ScheduleSuspect [Warning]
         "A schedule runs as written, but may not mean what you intended."
         "Check its expression.";
+    ScrapeBlocked [SharedCondition, Warning]
+        "`prometheus.io/port` names the application's port, which is closed to other pods."
+        "Set it to 7072, or serve the metrics on another port.";
     SidecarsOutdated [Warning, FailsProduction]
         "Some sidecars have a different version from the operator."
         "Restart the workload.";

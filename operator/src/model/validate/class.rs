@@ -135,6 +135,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         deliver_headers: app.deliver_headers.as_ref().map(|headers| headers.secret.name.clone()),
         service,
         isolate: agent.isolates(),
+        isolates_by_default: agent.replicate.as_ref().is_some_and(|replicate| replicate.isolate.is_none()),
         skips: app.on_poison == OnPoison::Skip,
         rebuilds_diverged: app.on_divergence == Some(OnDivergence::Rebuild),
         state_check,

@@ -18,6 +18,7 @@ const OTHER_CODES: [&str; 3] =
 /// CamelCase strings in the sources that are no reasons, such as names in the APIs of Kubernetes, Kafka and S3.
 const NOT_REASONS: &str = "AlwaysAllow AtLeastOnce BlobArchived CommandLayout ConsensusGroup \
     ContainerNotFound CrashLoopBackOff CrashPoint DaemonSet DecisionEngine DoesNotExist EndpointSlice \
+    BaselineAdminNetworkPolicy CiliumClusterwideNetworkPolicy CiliumNetworkPolicy ClusterNetworkPolicy GlobalNetworkPolicy \
     FallbackToLogsOnError FirstPod HorizontalPodAutoscaler IfHealthyBudget IfNotPresent InvalidArgument \
     InvalidObjectState LogAppendTime MutatingWebhookConfiguration NamespaceTerminating NetworkPolicy \
     NoSuchKey NotImplemented OnDelete PersistentVolumeClaim PodDisruptionBudget PodMonitor PodScheduled \

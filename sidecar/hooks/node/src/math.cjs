@@ -3,8 +3,9 @@
 
 const { isMainThread } = require('node:worker_threads');
 const { forCaller } = require('./callers.cjs');
-const { ENTROPY_BYTES, Generator } = require('./generator.cjs');
+const { Generator } = require('./generator.cjs');
 const { patch } = require('./patch.cjs');
+const { readSeed } = require('./seed.cjs');
 const { callerContext, isTracerPreloaded } = require('./tracers.cjs');
 const { currentContext } = require('./tracking.cjs');
 
@@ -18,7 +19,7 @@ const STARTED_VARIABLE = 'DECREE_HOOK_STARTED';
 let startupGenerator;
 
 function hookMathRandom() {
-  if (isMainThread && process.env[STARTED_VARIABLE] === undefined) startupGenerator = new Generator(Buffer.alloc(ENTROPY_BYTES));
+  if (isMainThread && process.env[STARTED_VARIABLE] === undefined) startupGenerator = new Generator(readSeed);
   patch(Math, 'random', (realRandom) => {
     /** @returns {number} */
     const random = () => commandFloat(random) ?? realRandom();

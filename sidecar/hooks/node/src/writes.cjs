@@ -1,27 +1,26 @@
-// Lists the files that commands write, so that `decree dev` can name one that several copies share.
+// Stops a command before it writes a file that the copies of `decree dev` share.
 'use strict';
 
 const fs = require('node:fs');
 const path = require('node:path');
 const { fileURLToPath } = require('node:url');
+const { block, kill } = require('./blocking.cjs');
 const { patch } = require('./patch.cjs');
 const { writeStatus } = require('./report.cjs');
 const { stackIncludes } = require('./stack.cjs');
 const { writesLog } = require('./telemetry.cjs');
 const { currentContext } = require('./tracking.cjs');
 
-const MAX_FILES = 256;
 const HOOK_DIRECTORY = `${path.dirname(__dirname)}/`;
-/** Also the caches of compilers, such as Babel and jiti. */
-const IGNORED_FILE = /^\/(?:dev|proc)\/|\/node_modules\/\.cache\/|\n/;
+/** `decree dev` ends the process much sooner. */
+const BLOCKED_MS = 30_000;
 /** Allows for a few wrappers around `fs.open`. */
 const STREAM_STACK_DEPTH = 8;
 
-/** @type {Set<string>} */
-const listed = new Set();
+const WRITABLE = new RegExp(process.env.DECREE_WRITABLE ?? '', 'i');
 
 function hookWrites() {
-  if (process.env.DECREE_REPORT_WRITES === undefined) return;
+  if (process.env.DECREE_WRITABLE === undefined) return;
   watch(['appendFile', 'createWriteStream', 'writeFile'], ([file]) => file);
   watch(['copyFile', 'rename'], ([, destination]) => destination);
   watch(['open'], ([file, flags]) => (opensForWriting(flags) && !isStreamOpening() ? file : undefined));
@@ -40,7 +39,7 @@ function watch(names, writtenFile) {
     for (const [owner, key] of forms.filter(([owner, key]) => key in owner)) {
       patch(owner, key, (original) => function (...args) {
         const command = currentContext()?.command;
-        if (command?.isInLog && listed.size < MAX_FILES) noteWrite(command.route, absolutePath(writtenFile(args)));
+        if (command?.isInLog) checkWrite(command.route, absolutePath(writtenFile(args)));
         return Reflect.apply(original, this, args);
       });
     }
@@ -73,13 +72,32 @@ function absolutePath(file) {
 }
 
 /**
+ * Resolves the links in as much of the path as exists.
+ *
+ * @param {string} file
+ * @returns {string}
+ */
+function resolveLinks(file) {
+  try {
+    return fs.realpathSync.native(file);
+  } catch {
+    return file === '/' ? file : path.join(resolveLinks(path.dirname(file)), path.basename(file));
+  }
+}
+
+/**
+ * Never returns if the file is shared. An exception would let the command choose another outcome.
+ *
  * @param {string} route
  * @param {string | undefined} file
  */
-function noteWrite(route, file) {
-  if (file === undefined || listed.has(file) || file.startsWith(HOOK_DIRECTORY) || IGNORED_FILE.test(file) || writesLog()) return;
-  listed.add(file);
-  writeStatus('written', `${route} ${file}\n`, 'a');
+function checkWrite(route, file) {
+  if (file === undefined || file.startsWith(HOOK_DIRECTORY) || WRITABLE.test(file)) return;
+  const resolved = resolveLinks(file);
+  if (WRITABLE.test(resolved) || writesLog()) return;
+  writeStatus('refused', `${route} ${resolved}\n`, 'a');
+  block(BLOCKED_MS);
+  kill();
 }
 
 module.exports = { hookWrites };

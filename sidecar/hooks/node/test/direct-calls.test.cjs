@@ -23,7 +23,7 @@ function createService() {
 before(async () => {
   service = await listen(createService());
   ({ port } = service);
-  const env = { ...hookEnvironment(directory), DECREE_CLASS_ADDRESSES: `own.test:${port}`, DECREE_REPORT_WRITES: '1' };
+  const env = { ...hookEnvironment(directory), DECREE_CLASS_ADDRESSES: `own.test:${port}` };
   replica = await Replica.start({ env });
   await replica.read(resolveLocally);
   await replica.read(({ shared }) => {
@@ -155,27 +155,4 @@ test('at most 32 addresses are reported', async (t) => {
     for (let index = 0; index < 40; index += 1) require('node:net').connect({ host: `${index}.test`, port, lookup }).destroy();
   }, port);
   assert.equal(takeReports().length, 32);
-});
-
-test('each file that a command writes is listed once, except logs', async () => {
-  const data = fs.realpathSync(createHookDirectory());
-  await replica.read((_, data) => require('node:fs').writeFileSync(`${data}/read`, ''), data);
-  await reportsOf(async ({ shared }, data) => {
-    const fs = require('node:fs');
-    const { once } = require('node:events');
-    process.chdir(data);
-    fs.writeFileSync('a', '');
-    await fs.promises.appendFile('a', '');
-    await fs.promises.rename('a', 'b');
-    await (await fs.promises.open(new URL(`file://${data}/c`), 'a+')).close();
-    await once(fs.createWriteStream('d e').end(), 'close');
-    fs.closeSync(fs.openSync(Buffer.from('f'), fs.constants.O_CREAT | fs.constants.O_WRONLY));
-    fs.closeSync(fs.openSync('read', 'r'));
-    for (const file of ['/dev/null', 'new\nline']) fs.writeFileSync(file, '');
-    await once(shared.inFile('winston/file.js', '(fs) => fs.createWriteStream("log").end()')(fs), 'close');
-    for (let index = 0; index < 300; index += 1) fs.writeFileSync(`many${index}`, '');
-  }, data);
-  const lines = fs.readFileSync(path.join(status, 'written'), 'utf8').split('\n');
-  assert.deepEqual(lines.slice(0, 6), ['a', 'b', 'c', 'd e', 'f', 'many0'].map((name) => `POST /refunds ${data}/${name}`));
-  assert.deepEqual(lines.slice(256), ['']);
 });

@@ -1,8 +1,11 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { spawn } = require('node:child_process');
+const { once } = require('node:events');
+const fs = require('node:fs');
 const { after, before, test } = require('node:test');
-const { LOG_TIME, Replica, UUIDS, startReplica } = require('./support/replica.cjs');
+const { LOG_TIME, Replica, UUIDS, createHookDirectory, hookEnvironment, startReplica } = require('./support/replica.cjs');
 
 const BYTES = '261bf75fa83d4e805bf6a9afc59585d3';
 const STARTUP_FLOATS = [0.7001983491967027, 0.02912322437983572];
@@ -88,6 +91,23 @@ test('only Math.random is fixed during start-up, and only until the first reques
   assert.notEqual(a.startupUuid, b.startupUuid);
   assert.notEqual(a.readFloat, b.readFloat);
   assert.ok(a.startupTime > LOG_TIME);
+});
+
+test("start-up's first draw waits for the log's seed", async () => {
+  const directory = createHookDirectory();
+  const draw = async (seed) => {
+    fs.writeFileSync(`${directory}/seed`, '?');
+    const program = 'require("node:fs").writeSync(1, "started"); require("node:fs").writeSync(2, String(Math.random()))';
+    const child = spawn(process.execPath, ['-e', program], { env: { ...process.env, ...hookEnvironment(directory) } });
+    await once(child.stdout, 'data');
+    fs.writeFileSync(`${directory}/new`, seed);
+    fs.renameSync(`${directory}/new`, `${directory}/seed`);
+    return Number(await once(child.stderr, 'data'));
+  };
+  assert.equal(await draw(''), STARTUP_FLOATS[0]);
+  const seeded = await draw('01'.repeat(32));
+  assert.equal(await draw('01'.repeat(32)), seeded);
+  assert.equal(new Set([STARTUP_FLOATS[0], seeded, await draw('02'.repeat(32))]).size, 3);
 });
 
 test('later child processes and worker threads do not repeat the start-up sequence', async () => {

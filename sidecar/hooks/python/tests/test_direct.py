@@ -5,8 +5,6 @@ import os
 import random
 import smtplib
 import socket
-import subprocess
-import sys
 import time
 from contextlib import suppress
 
@@ -20,7 +18,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor, SpanExporter
 from decree_hook import direct
 from http_clients import every_client, with_urllib
 from sidecar import running
-from support import TIMEOUT, command, in_command, read, stage
+from support import TIMEOUT, command, in_command, read
 
 
 def refund(**options):
@@ -163,36 +161,3 @@ def test_a_report_changes_no_value_and_its_failure_is_ignored(direct_calls, tmp_
     (tmp_path / "status/direct-a_25").unlink()
     (tmp_path / "status").rmdir()
     assert in_command(lambda: observe("b"), generator=7) == expected
-
-
-WRITER = """
-import logging, os, pathlib, sqlite3, tempfile, support
-open("start-up", "w").close()
-with support.read():
-    open("read", "w").close()
-with support.command(target="/chat?key=secret"):
-    open("start-up").close()
-    for name in ("session.json", "session.json", os.devnull, "new\\nline"):
-        pathlib.Path(name).write_text("")
-    os.close(os.open(b"low level", os.O_RDWR | os.O_CREAT))
-    descriptor, name = tempfile.mkstemp(dir=".")
-    open(descriptor, "w").close()
-    os.replace(name, "renamed")
-    logging.FileHandler("log").close()
-    sqlite3.connect("database").close()
-    for number in range(300):
-        open(str(number), "a").close()
-"""
-
-
-@pytest.mark.parametrize("is_requested", [True, False])
-def test_the_files_that_commands_write_are_listed_on_request(tmp_path, is_requested):
-    environment = {**stage(tmp_path / "hook"), "DECREE_DATABASE_LIST": str(tmp_path / "databases")}
-    if is_requested:
-        environment["DECREE_REPORT_WRITES"] = "1"
-    subprocess.run([sys.executable, "-c", WRITER], env=environment, cwd=tmp_path, check=True, timeout=TIMEOUT)
-    written = tmp_path / "hook/status/written"
-    assert written.exists() == is_requested
-    if is_requested:
-        names = ["session.json", "low level", "renamed", *range(253)]
-        assert written.read_text().splitlines() == [f"POST /chat {tmp_path}/{name}" for name in names]

@@ -119,7 +119,7 @@ fn owns(settings: &Settings, context: Context<'_>) -> bool {
 }
 
 /// Adopts new settings. The log's version, protocol level and digest generations never decrease, even if the
-/// operator wrote the settings unaware of the last increase. The origin stays.
+/// operator wrote the settings unaware of the last increase. The origin and the start-up seed stay.
 fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>) -> Action {
     let version = settings.version.max(context.settings.version);
     let level = settings.level.max(context.settings.level);
@@ -130,7 +130,8 @@ fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>)
         _ => {
             let events =
                 settings.events.map(|_| context.settings.events.unwrap_or(EventSettings { since: position }));
-            let mut adopted = Settings { version, level, events, ..settings.clone() };
+            let startup_seed = context.settings.startup_seed.clone();
+            let mut adopted = Settings { version, level, events, startup_seed, ..settings.clone() };
             for (name, class) in &mut adopted.classes {
                 let before = context.settings.classes.get(name).map_or(0, |before| before.digest_generation);
                 class.digest_generation = class.digest_generation.max(before);

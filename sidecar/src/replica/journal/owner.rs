@@ -60,6 +60,12 @@ fn has_journal_of(folder: &Path, pod: &str) -> Result<bool> {
     }))
 }
 
+/// Whether any sidecar has left a journal in the directory.
+pub(crate) fn has_journal(folder: &Path) -> bool {
+    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX))
+}
+
 /// Makes the journals look like those of an earlier boot, so that the application is rebuilt even if it kept running.
 pub(crate) fn invalidate_journals(folder: &Path) -> Result<()> {
     let placeholder = folder.join(format!("{JOURNAL_PREFIX}invalid"));

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::backend::{Error, OpenBackend};
 use crate::agent::Agent;
+use crate::app::instance::InstanceDetector;
 use crate::backend::heartbeat::Publish;
 use crate::backend::raft::clock::poll::ClockPoll;
 use crate::backend::raft::heartbeat::inbox::{self, HeartbeatStore};
@@ -45,6 +46,7 @@ mod compaction;
 mod disk;
 mod genesis;
 mod health;
+mod lost_journal;
 #[cfg(feature = "kafka")]
 mod mirror;
 mod quarantine;
@@ -68,6 +70,7 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(200);
 pub(super) async fn open(
     agent: &Agent,
     locations: &Locations,
+    detector: &dyn InstanceDetector,
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Result<Option<OpenBackend>, Error> {
@@ -113,6 +116,11 @@ pub(super) async fn open(
 
     let opening = async {
         let Some(group) = wait_for_group(agent, &member).await? else { return Ok(None) };
+        if let Some(fixed) = &group.fixed
+            && lost_journal::is_possible(agent, locations, detector)
+        {
+            lost_journal::check(&member, fixed, &peers, locations).await?;
+        }
         let log = RaftLog::open(member.disk(), settings(&group), Arc::new(PeerTransport::new(peers.clone())))
             .await?;
         Ok(Some((group, log)))

@@ -98,6 +98,7 @@ pub(super) fn wire(
             clock: app.replay_clock(),
             has_volume: locations.volume.is_some(),
         }),
+        seeded_hook: Installed::find(&locations.run),
         state_checker: Some(StateChecker::new(app.clone(), checks.state_check.subscribe()).with_files(files)),
         accepted_replay: Some(checks.accepted.subscribe()),
         ..event_wiring(&features.events, &features.subscriptions)

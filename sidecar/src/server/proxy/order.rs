@@ -105,8 +105,7 @@ impl Proxy {
         let refuse =
             |names: Vec<_>| refusal::with_credentials(&self.agent, parts.method.as_str(), &parts.uri, &names);
         let dropped = policy.apply(&mut command).map_err(refuse)?;
-        let key = self.agent.features().api_access().and_then(|access| access.secret());
-        let caller = caller::of(&identity, &parts.headers, policy, key.as_ref().map_or(&[], |key| key));
+        let caller = caller::of(&identity, &parts.headers, policy, &self.agent.features().caller_key());
         if let Some(request) = &mut command.request {
             request.headers.append(&mut identity);
             if engine.replica.log().has(LogCapability::Callers) {

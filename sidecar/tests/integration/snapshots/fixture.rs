@@ -1,12 +1,15 @@
 //! A group of sidecar processes that replicate key-value applications and keep snapshots on their volumes.
 
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
+
 use decree_wire::document::{Document, Mode, Reads, Rule};
 use decree_wire::group::Durability;
 use serde_json::{Value, json};
 
 use super::store_app::{Data, StoreApp};
 use crate::support::client::{TestResponse, request};
-use crate::support::member::Members;
+use crate::support::member::{Member, Members};
 use crate::support::ports::free_port;
 use crate::wait::{until, until_some};
 
@@ -76,8 +79,9 @@ impl Stores {
     pub(super) fn replace(&mut self, n: usize) {
         self.members.all[n].kill();
         self.members.all[n].lose_disk();
+        self.apps[n] = None;
+        self.members.all[n].start_before_application();
         self.restart_app(n);
-        self.members.all[n].start();
     }
 
     /// Replaces member `n` once the log is purged, and checks that it restores a snapshot.
@@ -148,17 +152,43 @@ impl Stores {
     /// whose sidecars ask for that.
     pub(super) fn until_equal(&mut self) {
         until("all replicas agree", || {
-            let replicas: Vec<Value> =
-                self.members.all.iter().map(|member| member.status()["replica"].take()).collect();
-            for (n, _) in
-                replicas.iter().enumerate().filter(|(_, replica)| replica["callsFor"] == "ContainerRestart")
-            {
-                self.restart_app(n);
-            }
+            let replicas = self.heal();
             let agrees =
                 |replica: &Value| replica["state"] == "Running" && replica["digest"] == replicas[0]["digest"];
             replicas.iter().all(agrees) && (0..replicas.len()).all(|n| self.app(n).data() == self.expected)
         });
+    }
+
+    /// Restarts the applications whose sidecars ask for that, and returns each replica's status.
+    pub(super) fn heal(&mut self) -> Vec<Value> {
+        let replicas: Vec<Value> =
+            self.members.all.iter().map(|member| member.status()["replica"].take()).collect();
+        for (n, _) in
+            replicas.iter().enumerate().filter(|(_, replica)| replica["callsFor"] == "ContainerRestart")
+        {
+            self.restart_app(n);
+        }
+        replicas
+    }
+
+    /// Runs `work`, and checks meanwhile that some member is ready, and that the outvoted member 1 serves no wrong state.
+    pub(super) fn while_one_serves(&mut self, work: impl FnOnce(&mut Self)) {
+        let health: Vec<_> = self.members.all.iter().map(Member::health).collect();
+        let outvoted = self.members.all[1].proxy();
+        let expected = self.expected["history"].clone();
+        let (running, ended) = std::sync::mpsc::channel::<()>();
+        let watcher = std::thread::spawn(move || {
+            while ended.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
+                // Twice, because readiness can pass to a member that was asked just before.
+                let mut asked = health.iter().chain(&health);
+                assert!(asked.any(|address| request(*address, "GET", "/readyz", &[], "").status == 200));
+                let read = request(outvoted, "GET", "/data/history", &[], "");
+                assert!(read.status != 200 || read.body == expected, "{read:?}");
+            }
+        });
+        work(self);
+        drop(running);
+        watcher.join().unwrap();
     }
 
     pub(super) fn has_trouble(&self, n: usize, reason: &str) -> bool {

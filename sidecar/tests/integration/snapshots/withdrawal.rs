@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::fixture::{Stores, enable, endpoints};
+use crate::support::authority::peer;
 use crate::support::client::request;
 use crate::wait::until;
 
@@ -75,4 +76,23 @@ fn a_class_that_only_reports_keeps_its_outvoted_member() {
     diverge(&mut stores, &[1]);
     until("the report", || stores.has_trouble(1, "Disputed"));
     until_serving(&stores, &[0, 1, 2]);
+}
+
+#[test]
+fn a_resync_repairs_an_outvoted_member_while_another_serves() {
+    let mut stores = started(false);
+    diverge(&mut stores, &[1]);
+    until_serving(&stores, &[0, 2]);
+    let resync =
+        json!({"pod": "a-0", "uid": peer("a-0").uid, "instance": stores.members.all[0].status()["instance"]});
+    stores.while_one_serves(|stores| {
+        stores.members.extend("stateSharing", json!({"a": {"resync": resync}}));
+        until("the resync", || {
+            stores.heal();
+            stores.members.all[1].status()["rollout"]["active"]["number"] == 1
+        });
+        stores.until_equal();
+    });
+    until_serving(&stores, &[0, 1, 2]);
+    until("no alarm is left", || (0..3).all(|n| !stores.has_trouble(n, "Disputed")));
 }

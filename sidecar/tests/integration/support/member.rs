@@ -331,6 +331,20 @@ impl Member {
         self.child = Some(command.spawn().unwrap());
     }
 
+    /// Starts the sidecar, and waits until it has seen that no application is running. With an empty disk, it would
+    /// otherwise demand a restart.
+    pub(crate) fn start_before_application(&mut self) {
+        self.start();
+        until("the member has opened its disk", || self.status()["group"]["member"].is_number());
+    }
+
+    /// Starts the sidecar and then a new application, as in a new pod.
+    pub(crate) fn start_as_new_pod(&mut self) {
+        self.application.stop();
+        self.start_before_application();
+        self.restart_application();
+    }
+
     pub(crate) fn kill(&mut self) {
         process::kill(&mut self.child);
     }
@@ -504,6 +518,8 @@ fn document(port: u16) -> Document {
         }),
         classes: vec![class(Mode::Apply { path: "/".into() }, port)],
         heartbeat_ms: 500,
+        restrict_local_api: Some(false),
+        each_pod: vec!["a".into()],
         ..Document::default()
     }
 }

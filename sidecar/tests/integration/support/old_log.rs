@@ -36,6 +36,9 @@ pub(crate) fn start_at(members: &Members, level: u32) {
             let fixed = static_group(document);
             fixed.settings = at_level(fixed.settings.clone(), level);
         });
+        // Without the beginning of a journal, the member would suspect that its directory was emptied.
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+        std::fs::create_dir_all(member.state().join(format!("journal-{}.new", boot.trim()))).unwrap();
     }
     let first = &members.all[0];
     let fixed = static_group(&mut first.document()).clone();

@@ -97,7 +97,13 @@ fn slow_handlers_with_keys_call_once_through_kills_a_restore_a_handover_and_an_e
     project.ensure_answers(&session, 4)?;
 
     submit(&session, "c", SLOW)?;
-    let accepted = send(&format!("http://{}", agents[1].api), "POST", "/v1/snapshots", &[], "")?;
+    let accepted = send(
+        &format!("http://{}", agents[1].api),
+        "POST",
+        "/v1/snapshots",
+        &[("authorization", &agents[1].authorization)],
+        "",
+    )?;
     let position = serde_json::from_str::<serde_json::Value>(&accepted.body)?["position"].as_u64();
     until("the snapshot", || {
         Ok(agents[1].status()?["snapshots"]["newest"]["position"]

@@ -55,7 +55,7 @@ fn shared_state(session: &Session) -> Result<String> {
     Ok(states.remove(0))
 }
 
-/// Kills an application before there is a snapshot, so that its successor replays all commands at full speed.
+/// Kills an application while the only snapshot is the first start's, so that its successor replays all commands.
 fn replay_in_first_agent(session: &Session) -> Result<()> {
     let victim = session.agents()?.remove(0);
     victim.kill()?;
@@ -65,7 +65,7 @@ fn replay_in_first_agent(session: &Session) -> Result<()> {
     })?;
     session.settled()?;
     let snapshots = victim.status()?["snapshots"].take();
-    ensure!(snapshots["restored"].is_null(), "{} did not replay: {snapshots}", victim.name);
+    ensure!(snapshots["kept"][1].is_null(), "{} did not replay: {snapshots}", victim.name);
     Ok(())
 }
 

@@ -128,7 +128,7 @@ impl Release<'_> {
             engine["spec"]["agents"][0]["snapshot"] = json!({"volume": {"name": "state"}});
         }
         change(self.namespace, &mut engine)?;
-        if engine["spec"]["agents"][0]["rollout"]["initialState"] == "FirstPod" {
+        if engine["spec"]["agents"][0]["rollout"]["initialState"] != "EachPod" {
             self.handovers.push((0, OLD_LIMIT));
         }
         if self.workload.is_from_init() {

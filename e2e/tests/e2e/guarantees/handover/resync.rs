@@ -12,7 +12,7 @@ use decree_e2e::fixtures::manifests::APPROVER_PORT;
 use serde_json::{Value, json};
 
 use super::clients::Retries;
-use super::fixture::{ENGINE, NEW_LIMIT, OLD_LIMIT, Release, TIMEOUT, Workload, run_changed};
+use super::fixture::{ENGINE, NEW_LIMIT, OLD_LIMIT, Release, TIMEOUT, Workload, run, run_changed};
 use super::scenarios::lower;
 
 const ENDPOINT: &str = "ledger";
@@ -49,11 +49,7 @@ fn a_resync_repairs_the_pods_and_their_subscription_and_a_handover_follows() -> 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_release_carries_the_resync_of_a_volume_that_the_first_pod_created() -> Result<()> {
-    let share = |_: &Namespace, engine: &mut Value| {
-        engine["spec"]["agents"][0]["rollout"]["initialState"] = json!("FirstPod");
-        Ok(())
-    };
-    run_changed(Workload::StatefulSet, Backend::Kafka, Retries::Allowed, share, |release| {
+    run(Workload::StatefulSet, Backend::Kafka, Retries::Allowed, |release| {
         let namespace = release.namespace;
         let mut responder = diverge(release)?.responder;
         // The StatefulSet replaces its last pod first.

@@ -47,7 +47,6 @@ pub(super) fn build(
     if items(&spec["upstreams"]).is_empty() {
         remove(spec, "", &["upstreams"]);
     }
-    spec["restrictLocalApi"] = json!(true);
     set_default(&mut spec["snapshots"]["retain"], json!(RETENTION));
     notes.push(retention_note(&spec["snapshots"]));
     set_default(&mut spec["sidecar"]["volume"], json!({"name": names::log_volume(&input.workload)}));
@@ -63,7 +62,6 @@ pub(super) fn build(
             ensure!(!is_set, "{flag} needs a class with replicate, and this one has apply");
         }
     } else {
-        class["replicate"]["isolate"] = json!(true);
         if let Some(name) = service {
             class["replicate"]["service"] = json!({"name": name, "port": 80});
         }

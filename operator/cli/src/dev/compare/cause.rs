@@ -266,13 +266,14 @@ impl Evidence {
     }
 }
 
-/// The newest snapshot that a copy has restored, if the copies differ exactly where their restores do. `restored` and
+/// The newest snapshot that a copy has restored, if exactly those that have restored it differ from the rest. `restored` and
 /// `values` have an element for each copy.
 pub(super) fn distinguishing_restore(restored: &[Option<u64>], values: &[String]) -> Option<u64> {
-    let copies: Vec<_> = restored.iter().zip(values).collect();
+    let newest = restored.iter().copied().max().flatten();
+    let copies: Vec<_> = restored.iter().map(|position| *position == newest).zip(values).collect();
     let mut pairs = copies.iter().flat_map(|left| copies.iter().map(move |right| (left, right)));
     let follows_restores = pairs.all(|(left, right)| (left.0 == right.0) == (left.1 == right.1));
-    if follows_restores { restored.iter().copied().max().flatten() } else { None }
+    if follows_restores { newest } else { None }
 }
 
 #[cfg(test)]
@@ -287,6 +288,7 @@ mod tests {
         };
         assert_eq!(named([None, Some(7), None], ["1", "51", "1"]), Some(7));
         assert_eq!(named([Some(3), Some(7), Some(3)], ["1", "51", "1"]), Some(7));
+        assert_eq!(named([None, Some(7), Some(3)], ["1", "51", "1"]), Some(7));
         assert_eq!(named([None, Some(7), None], ["1", "2", "3"]), None);
         assert_eq!(named([None, Some(7), None], ["51", "1", "1"]), None);
         assert_eq!(named([Some(7); 3], ["1", "51", "1"]), None);

@@ -120,8 +120,7 @@ pub(super) async fn run(
                 Compared::StateChecks,
                 &format!("DIVERGED at position {position}: {title}{details}"),
             );
-            let shared_start =
-                launch.shares_first_start || pair.iter().any(|agent| agent.restored.get().is_some());
+            let shared_start = pair.iter().any(|agent| agent.restored.get().is_some());
             let past = match last_equal {
                 Some(time) => Past::Equal(time - CHECK_DELAY),
                 None if is_continuous => Past::NeverEqual { has_commands, shared_start },

@@ -58,14 +58,6 @@ impl SharedFiles {
         found.into_iter().filter(|file| !is_allowed(file, &self.allowed) && self.has_changed(file)).collect()
     }
 
-    /// Whether it matters that commands have written `file` in several copies.
-    pub(super) fn counts_written(&self, file: &Path) -> bool {
-        main_file(file) == file
-            && may_hold_state(file)
-            && !is_allowed(file, &self.allowed)
-            && self.has_changed(file)
-    }
-
     fn has_changed(&self, file: &Path) -> bool {
         let mut write_ahead_log = file.as_os_str().to_owned();
         write_ahead_log.push("-wal");
@@ -106,19 +98,6 @@ pub(super) fn explain_possible_log(file: &Path) -> String {
     )
 }
 
-/// The warning about a file that commands with this `route` write.
-pub(super) fn explain_written(file: &Path, route: &str) -> String {
-    let path = file.to_string_lossy();
-    let quoted = shlex::try_quote(&path).unwrap_or_default();
-    format!(
-        "{} writes {} in several copies, so each command changes it once for every copy and every replay. Keep it in \
-         {{dir}} or $DECREE_DIR. If it holds none of the application's state, pass --allow-shared {}",
-        escape(route),
-        escape(&path),
-        escape(&quoted)
-    )
-}
-
 /// Whether sharing the file may be harmless, so that it forbids no replay.
 pub(super) fn may_be_log(file: &Path) -> bool {
     file.extension().is_some_and(|found| LINES_EXTENSIONS.iter().any(|known| found == *known))
@@ -144,12 +123,12 @@ fn may_hold_state(file: &Path) -> bool {
     is_database(file) || !is_among_logs && !words.any(|word| STATELESS_WORDS.contains(&word))
 }
 
-fn is_database(file: &Path) -> bool {
+pub(super) fn is_database(file: &Path) -> bool {
     file.extension().is_some_and(|found| DATABASE_EXTENSIONS.iter().any(|known| found == *known))
 }
 
 /// Skips hidden directories, dependencies and the state directories of `decree dev`, and follows no link.
-fn files_in(root: &Path) -> Vec<PathBuf> {
+pub(super) fn files_in(root: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut directories = VecDeque::from([root.to_owned()]);
     let mut remaining = MAX_ENTRIES;

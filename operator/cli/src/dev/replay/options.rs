@@ -115,6 +115,9 @@ pub(crate) struct Options {
     /// Stop when the program needs more of those calls than this. The baseline may make as many
     #[arg(long, value_name = "N", default_value_t = 100, requires = "upstream")]
     pub(super) max_calls: u64,
+    /// Let the programs write to this file or directory outside {dir}, because it holds no state. Repeat it for several
+    #[arg(long, value_name = "PATH")]
+    pub(super) allow_shared: Vec<PathBuf>,
     /// How long a program may take to open its port
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) start_timeout: u64,
@@ -166,6 +169,7 @@ impl Options {
         local.fields.concurrency = self.concurrency;
         local.fields.digest = self.digest;
         local.fields.deterministic = self.deterministic;
+        local.allow_shared.clone_from(&self.allow_shared);
         local.start_timeout = self.start_timeout;
         local.verbose = self.verbose;
         if self.filename.is_empty() && self.replicate.is_empty() && export.spec.is_none() {

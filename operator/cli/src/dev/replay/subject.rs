@@ -133,8 +133,7 @@ impl Subject {
     /// Runs both processes until `stop` is canceled. Cancels it if one of them cannot start.
     pub(super) async fn supervise(&self, options: &Options, stop: &CancellationToken) -> Result<()> {
         let _stop_all = stop.clone().drop_guard();
-        let start_timeout = Duration::from_secs(options.start_timeout);
-        let supervisor = Supervisor::new(&self.agent, &self.launch, start_timeout, options.verbose);
+        let supervisor = Supervisor::new(&self.agent, &self.launch, options);
         supervisor.without_restarts(&self.exit).run(stop).await
     }
 

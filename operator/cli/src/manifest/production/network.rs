@@ -57,7 +57,7 @@ fn exposure(class: &Class<'_>, pods: &Pods, policies: &[&Object]) -> Option<Find
     let name = &class.agent.class;
     let port = class.agent.app.port;
     let (reason, advice) = match class.agent.replicate {
-        Some(_) => ("AppPortExposed", "Set replicate.isolate to true."),
+        Some(_) => ("AppPortExposed", "Remove replicate.isolate: false."),
         None => ("ApplyEndpointExposed", "Serve clients on another port, and set apply.isolate to true."),
     };
     let fix = if policies.is_empty() && !class.agent.isolates() {

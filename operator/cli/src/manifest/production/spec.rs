@@ -10,11 +10,11 @@ use crate::render::finding::Finding;
 pub(super) fn check(engine: &DecisionEngine) -> Vec<Finding> {
     let spec = &engine.spec;
     let classes = spec.agents.iter().flat_map(class);
-    let local_api = (!spec.restrict_local_api).then(|| {
+    let local_api = (!spec.restricts_local_api()).then(|| {
         Finding::failure(
             "LocalApiUnrestricted",
             "One forged request from the application can export the whole log, or write without authorize.",
-            "Set spec.restrictLocalApi to true.",
+            "Remove spec.restrictLocalApi: false.",
         )
     });
     classes.chain(local_api).chain(durability(engine)).chain(connections(engine)).collect()

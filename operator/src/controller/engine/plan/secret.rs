@@ -41,7 +41,7 @@ pub(super) fn plan(
     let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let log = epoch.as_ref().map(|epoch| skip::Log { own: epoch, ancestors: &ancestors });
     document.skips = skip::plan(engine, fetched, &stored_skips, log, plan);
-    let mut files = files(document.files(), fetched);
+    let mut files = files(document.files().chain([&TOKEN_FILE.to_owned()]), fetched);
     let stored = fetched.stored_document().unwrap_or_default();
     document.unaffected_by_skips =
         skip::record_unaffected(engine, fetched, log, &document.skips, stored.unaffected_by_skips.clone());
@@ -92,7 +92,7 @@ pub(super) fn plan(
                 || document.accept_replay != stored.accept_replay
                 || document.import != stored.import
                 || document.read_only != stored.read_only
-                || document.local_api != stored.local_api
+                || fetched.secret.is_some() && document.local_api != stored.local_api
                 || document.rollouts != stored.rollouts
                 || document.state_sharing != stored.state_sharing
                 || document.webhooks != stored.webhooks
@@ -229,9 +229,8 @@ mod tests {
     #[test]
     fn the_local_api_token_is_kept_until_its_secret_is_deleted() {
         let mut fetched = fetched(Some(Ok(provisioned())));
-        fetched.object.spec.restrict_local_api = true;
         let mut written = |stored: Option<&[u8]>| {
-            local_api::add_token(&fetched.object.spec, stored, &mut fetched.credentials.files);
+            local_api::add_token(stored, &mut fetched.credentials.files);
             let plan = super::super::plan(&example(), &fetched);
             let [Action::ApplySecret(api), Action::ApplySecret(config), ..] = plan.actions.as_slice() else {
                 assert!(!action_names(&plan).contains(&"secret"));

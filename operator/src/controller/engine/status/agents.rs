@@ -245,7 +245,7 @@ fn diverged(class: &str, agreement: &Agreement, live: &[&Heartbeat]) -> Option<A
                      docs/troubleshooting.md#diverged).";
     let state = "Delete each pod whose state is wrong, one at a time, to rebuild it from the log.";
     let files = "Delete each pod whose files are wrong, one at a time, or list data that is not state in \
-                 app.stateCheckIgnore. Files that differ from the first start need rollout.initialState: FirstPod.";
+                 app.stateCheckIgnore. Files that differ from the first start need a resync.";
     let opaque_files = format!(
         "{files} An encrypted database, a pickle or a vector index can differ although its data is equal. For such a \
          file, replace app.volumeCheck with app.stateCheck and a path that returns the data."

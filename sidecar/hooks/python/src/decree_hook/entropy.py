@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from contextvars import ContextVar
 
-from . import context
+from . import context, seed
 from .callers import caller_stream, job_stream
 from .generator import Entropy, real_urandom
 from .patching import replace_builtins
@@ -18,19 +18,34 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_STARTUP = Entropy(bytes(32))
+
+class Sequence:
+    """The fixed sequence of start-up, or of a module that is imported later, as Django imports its views."""
+
+    __slots__ = ("_created", "_module")
+
+    def __init__(self, module: str | None = None) -> None:
+        self._module = module
+        self._created: list[Entropy] = []
+
+    def entropy(self) -> Entropy:
+        """Only a process that draws waits for the seed."""
+        if not self._created:
+            if self._module is None:
+                self._created.append(Entropy(seed.read() or bytes(32)))
+            else:
+                self._created.append(Entropy(b"%bimport\0%b\0" % (seed.read(), self._module.encode(errors="replace"))))
+        return self._created[0]
+
+
+_STARTUP = Sequence()
 _REAL = Entropy(None)
 
 # The sequence of the module that is being imported. The list is emptied afterward, because tasks inherit it.
-importing: ContextVar[list[Entropy] | None] = ContextVar("decree_importing", default=None)
+importing: ContextVar[list[Sequence] | None] = ContextVar("decree_importing", default=None)
 
 # A child process must not repeat its parent's values.
 os.register_at_fork(after_in_child=_REAL._shared.clear)
-
-
-def for_import(module: str) -> Entropy:
-    """Returns the fixed sequence of a module that is imported after start-up, as Django imports its views."""
-    return Entropy(b"import\0%b\0" % module.encode(errors="replace"))
 
 
 def for_simulation() -> Entropy:
@@ -39,11 +54,12 @@ def for_simulation() -> Entropy:
     if scope is not None:
         return caller_stream(scope)
     if not context.process.serving:
-        return _STARTUP
+        return _STARTUP.entropy()
     job = context.process.job_entropy
     if job is not None and not importing.get():
         return job_stream(job)
-    return next(iter(importing.get() or ()), _REAL)
+    sequence = next(iter(importing.get() or ()), None)
+    return _REAL if sequence is None else sequence.entropy()
 
 
 def for_checkpoint() -> Entropy:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from .context import current, process
-from .entropy import for_import, importing
+from .entropy import Sequence, importing
 from .tracers import is_tracer
 
 TYPE_CHECKING = False
@@ -37,7 +37,7 @@ def watch(patches: dict[str, str], uncovered: dict[str, str], fail: Callable[[st
 
     def _load_unlocked(spec: ModuleSpec) -> object:
         # A read may already have caused this import in another replica, so it must not draw from a command.
-        sequence = [for_import(spec.name)]
+        sequence = [Sequence(spec.name)]
         token, import_token = current.set(None), importing.set(sequence)
         try:
             module = load(spec)

@@ -157,8 +157,8 @@ def patch_sqlite(module: Any) -> None:
 
     def connect(_: object, /, *args: Any, **kwargs: Any) -> Any:
         connection = real_connect(*args, **kwargs)
-        note_connection(args[0] if args else kwargs.get("database"))
         if isinstance(connection, connection_class):
+            note_connection(connection, args[0] if args else kwargs.get("database"))
             create_function = partial(connection_class.create_function, connection)
             create_function("random", 0, _random)
             create_function("randomblob", 1, _randomblob)

@@ -1,4 +1,4 @@
-"""Tells `decree dev` which files commands write, so that it can warn of one that all copies share.
+"""Stops a command before it writes a file that the copies of `decree dev` share.
 
 An audit hook sees every way of opening a file. It slows the whole process, most of all its imports, so it is installed
 at the first command, and never on a cluster.
@@ -11,53 +11,69 @@ import sys
 from functools import cache
 
 from . import files
+from .clock import real_time
 from .context import current_command
 from .report import describe
 from .tracers import is_called_from
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    import re
     from typing import Any
 
-MAX_PATHS = 256
+VARIABLE = "DECREE_WRITABLE"
 
-# Logs are not state. A temporary file belongs to one copy, although its name can be the same in all of them.
-_IGNORED_WRITERS = ("decree_hook.databases.", "logging.", "loguru.", "structlog.", "tempfile.")
+_LOGGERS = ("logging.", "loguru.", "structlog.")
+# `decree dev` ends the process much sooner.
+_BLOCKED_SECONDS = 30
 
-_listed: set[str] = set()
+
+@cache
+def _writable() -> re.Pattern[str] | None:
+    if VARIABLE not in os.environ:
+        return None
+    import re
+
+    return re.compile(os.environ[VARIABLE], re.IGNORECASE)
 
 
 @cache
 def watch() -> None:
-    """Starts listing, if `decree dev` asks for it. Only the first call has an effect."""
-    if "DECREE_REPORT_WRITES" in os.environ:
+    """Starts checking, if `decree dev` asks for it. Only the first call has an effect."""
+    if _writable() is not None:
         sys.addaudithook(_on_event)
 
 
 def _on_event(event: str, args: tuple[Any, ...]) -> None:
     if event == "open":
         if args[2] & (os.O_WRONLY | os.O_RDWR):
-            _note(args[0])
+            check(args[0])
     elif event == "os.rename":
-        _note(args[1])
+        check(args[1])
 
 
-def _is_state(path: str) -> bool:
-    if "\n" in path or "/__pycache__/" in path:
+def is_shared(path: str) -> bool:
+    """Whether commands must not write the file at this absolute path."""
+    writable = _writable()
+    if writable is None or path.startswith(files.path("")):
         return False
-    return not path.startswith(("/dev/", "/proc/", files.path("")))
+    return not (writable.search(path) or writable.search(os.path.realpath(path)))
 
 
-def _note(name: Any) -> None:
+def check(name: Any) -> None:
+    """Never returns if a command is about to write a shared file. An exception would let it choose another outcome."""
     command = current_command()
-    if command is None or isinstance(name, int) or len(_listed) >= MAX_PATHS:
+    if command is None or isinstance(name, int):
         return
     try:
         path = os.path.abspath(os.fsdecode(name))
-        if path in _listed or not _is_state(path) or is_called_from(_IGNORED_WRITERS):
+        if not is_shared(path) or is_called_from(_LOGGERS):
             return
-        _listed.add(path)
-        with open(files.path("status", "written"), "ab") as file:
-            file.write(os.fsencode(f"{describe(command.method, command.target)} {path}\n"))
     except (OSError, TypeError, ValueError):
-        pass  # An exception here would fail the application's call.
+        return  # The application's own call reports that.
+    try:
+        with open(files.path("status", "refused"), "ab") as file:
+            file.write(os.fsencode(f"{describe(command.method, command.target)} {os.path.realpath(path)}\n"))
+        real_time.sleep(_BLOCKED_SECONDS)
+    finally:
+        os._exit(1)

@@ -28,12 +28,21 @@ struct StatusResponse {
     has_conflict: bool,
     list: Option<u64>,
     time: i64,
+    /// It has not opened its Raft log yet.
+    #[serde(default, rename = "opening")]
+    is_opening: bool,
 }
 
-/// Queries a member's status. Returns `None` if it does not respond.
+/// Queries a member's status. Returns `None` if it does not respond, or is new and not yet ready to join.
 pub(crate) async fn query(peers: &PeerClient, target: &Target) -> Option<PeerStatus> {
-    let StatusResponse { id, has_state, is_stale, has_conflict, list, .. } = request(peers, target).await?;
-    Some(PeerStatus { id, has_state, is_stale, has_conflict, list })
+    let StatusResponse { id, has_state, is_stale, has_conflict, list, is_opening, .. } =
+        request(peers, target).await?;
+    (has_state || !is_opening).then_some(PeerStatus { id, has_state, is_stale, has_conflict, list })
+}
+
+/// Whether a member's log has any entry. Returns `None` if it does not respond.
+pub(crate) async fn has_log(peers: &PeerClient, target: &Target) -> Option<bool> {
+    Some(request(peers, target).await?.has_state)
 }
 
 /// Queries a member's wall clock, in milliseconds since the Unix epoch. Returns `None` if it does not respond.
@@ -61,7 +70,8 @@ pub(crate) fn local_status(member: &LocalMember) -> PeerStatus {
 pub(crate) fn router(member: LocalMember) -> Router {
     let respond = |State(member): State<LocalMember>| async move {
         let PeerStatus { id, has_state, is_stale, has_conflict, list } = local_status(&member);
-        Json(StatusResponse { id, has_state, is_stale, has_conflict, list, time: now_ms() })
+        let is_opening = member.log().is_none();
+        Json(StatusResponse { id, has_state, is_stale, has_conflict, list, time: now_ms(), is_opening })
     };
     Router::new().route(PATH, post(respond)).with_state(member)
 }

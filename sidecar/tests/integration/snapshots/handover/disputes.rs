@@ -127,3 +127,37 @@ fn one_release_adds_the_state_check_and_its_route() {
     stores.until_handed_over();
     assert_eq!(stores.app(NEW).data(), stores.expected);
 }
+
+#[test]
+fn an_outvoted_member_passes_nothing_on_in_a_handover_and_another_always_serves() {
+    let mut stores = prepare(|_| {}).claimed();
+    stores.write(10);
+    stores.until_equal();
+    stores.app(1).state.data.lock().clear();
+    stores.write(1);
+    until("it is outvoted", || {
+        stores.has_trouble(1, "Disputed") && (0..3).all(|n| stores.is_ready(n) == (n != 1))
+    });
+    stores.while_one_serves(|stores| {
+        // Of the two old members that are left, neither is a majority.
+        release_to(stores, NEW);
+        let why = failed_handover(stores);
+        assert!(why.contains("resync") && stores.is_ready(0) && !stores.is_ready(1), "{why}");
+        stores.restart_app(1);
+        until("it is repaired", || stores.is_ready(1) && !stores.has_trouble(1, "Disputed"));
+        stores.want("new", 3);
+        until("the new revision serves", || stores.is_ready(NEW));
+        release_to_active(stores, 1);
+    });
+    stores.write(1);
+    until("both have every write", || [1, NEW].into_iter().all(|n| stores.app(n).data() == stores.expected));
+    assert!(!stores.has_trouble(1, "Disputed"));
+}
+
+/// Replaces member `n` with one of the new revision, after that has become active.
+fn release_to_active(stores: &mut Stores, n: usize) {
+    until("every member votes", || stores.members.voters() == 3);
+    stores.members.all[n].environment = vec![(REVISION_VARIABLE, "new".into())];
+    stores.replace(n);
+    until("it serves", || stores.is_ready(n));
+}

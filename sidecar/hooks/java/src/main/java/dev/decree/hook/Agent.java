@@ -7,6 +7,7 @@ import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Initialization;
 import dev.decree.hook.command.MonotonicTime;
 import dev.decree.hook.command.Scopes;
+import dev.decree.hook.command.StartupSeed;
 import dev.decree.hook.handlers.Handlers;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.jdk.WrittenFiles;
@@ -42,6 +43,7 @@ public final class Agent {
             ClassAddresses.configure(new File(directory, "addresses"));
             DirectCalls.configure(new File(directory, "status"));
             WrittenFiles.configure(directory);
+            StartupSeed.configure(new File(directory, "seed"));
             Initialization.beginStartup();
             install(instrumentation);
         } catch (IOException

@@ -1,6 +1,7 @@
 package dev.decree.hook.command;
 
 import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
 
@@ -14,10 +15,17 @@ public final class Entropy {
     static final int SEED_LENGTH = 32;
 
     private final byte[] seed;
+    private final boolean followsStartupSeed;
     private final Map<String, Shake256> streams = new HashMap<>();
 
     Entropy(byte[] seed) {
+        this(seed, false);
+    }
+
+    /** With {@code followsStartupSeed}, the seed is the log's, followed by this one. Only a draw waits for that. */
+    Entropy(byte[] seed, boolean followsStartupSeed) {
         this.seed = seed;
+        this.followsStartupSeed = followsStartupSeed;
     }
 
     /** Fills the array with the next bytes of {@code SHAKE256(seed || "caller/" || caller)}. */
@@ -35,9 +43,19 @@ public final class Entropy {
     private synchronized void read(String name, byte[] output) {
         Shake256 stream = streams.get(name);
         if (stream == null) {
-            stream = new Shake256(seed, name.getBytes(StandardCharsets.UTF_8));
+            stream = new Shake256(wholeSeed(), name.getBytes(StandardCharsets.UTF_8));
             streams.put(name, stream);
         }
         stream.squeeze(output);
+    }
+
+    private byte[] wholeSeed() {
+        if (!followsStartupSeed) {
+            return seed;
+        }
+        byte[] prefix = StartupSeed.get();
+        byte[] whole = Arrays.copyOf(prefix, prefix.length + seed.length);
+        System.arraycopy(seed, 0, whole, prefix.length, seed.length);
+        return whole;
     }
 }

@@ -4,7 +4,7 @@ import java.nio.charset.StandardCharsets;
 
 /**
  * The fixed entropy of start-up and of static initializers, which makes a model's initial weights equal in every
- * replica. It is public knowledge, so {@code SecureRandom} never uses it.
+ * replica. In an older log it is public knowledge, so {@code SecureRandom} never uses it.
  */
 public final class Initialization {
     private static volatile Entropy startup = new Initialization("").entropy();
@@ -46,7 +46,7 @@ public final class Initialization {
 
     Entropy entropy() {
         if (entropy == null) {
-            entropy = new Entropy("initialization/".concat(className).getBytes(StandardCharsets.UTF_8));
+            entropy = new Entropy("initialization/".concat(className).getBytes(StandardCharsets.UTF_8), true);
         }
         return entropy;
     }

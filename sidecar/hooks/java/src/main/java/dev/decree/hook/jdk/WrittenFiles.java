@@ -1,7 +1,6 @@
 package dev.decree.hook.jdk;
 
-import static dev.decree.hook.bytecode.Advice.after;
-import static dev.decree.hook.bytecode.Advice.replaceResult;
+import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.bestEffortRule;
@@ -19,21 +18,21 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
+import java.util.regex.Pattern;
 
-/** Lists the files that commands write in {@code status/written}, so that {@code decree dev} finds shared ones. */
+/** Stops a command before it writes a file that the copies of {@code decree dev} share. */
 public final class WrittenFiles {
-    private static final String VARIABLE = "DECREE_REPORT_WRITES";
+    private static final String VARIABLE = "DECREE_WRITABLE";
     private static final String PROVIDER = "sun/nio/fs/UnixFileSystemProvider";
-    private static final int MAX_FILES = 256;
+    /** {@code decree dev} ends the process much sooner. */
+    private static final long BLOCKED_MILLIS = 30_000;
     /** The bit in the mode of a {@code RandomAccessFile}. */
     private static final int READ_WRITE = 2;
 
-    private static final Set<String> REPORTED = new HashSet<>();
-
     private static File hookDirectory;
+    private static Pattern writable;
 
     private WrittenFiles() {}
 
@@ -41,28 +40,28 @@ public final class WrittenFiles {
         hookDirectory = directory;
     }
 
-    /** Returns no rules unless the sidecar asks for the list. */
+    /** Returns no rules unless {@code decree dev} asks for the check. */
     public static List<Rule> rules() {
         if (System.getenv(VARIABLE) == null) {
             return List.of();
         }
-        Advice open = after(call(WrittenFiles.class, "openChannel", argument(0), argument(1)));
+        writable = Pattern.compile(System.getenv(VARIABLE), Pattern.CASE_INSENSITIVE);
+        Advice open = before(call(WrittenFiles.class, "openChannel", argument(0), argument(1)));
         return List.of(
                 bestEffortRule(
                         "java/io/FileOutputStream",
                         "open(String, boolean)",
-                        after(call(WrittenFiles.class, "write", argument(0)))),
+                        before(call(WrittenFiles.class, "write", argument(0)))),
                 bestEffortRule(
                         "java/io/RandomAccessFile",
                         "open(String, int)",
-                        after(call(WrittenFiles.class, "openRandomAccess", argument(0), argument(1)))),
+                        before(call(WrittenFiles.class, "openRandomAccess", argument(0), argument(1)))),
                 bestEffortRule(
-                        "java/io/File",
-                        "renameTo(File)",
-                        replaceResult(call(WrittenFiles.class, "rename", argument(0)))),
+                        "java/io/File", "renameTo(File)", before(call(WrittenFiles.class, "write", argument(0)))),
                 bestEffortRule(
                         PROVIDER, "newByteChannel(..) | newFileChannel(..) | newAsynchronousFileChannel(..)", open),
-                bestEffortRule(PROVIDER, "copy(..) | move(..)", after(call(WrittenFiles.class, "write", argument(1)))));
+                bestEffortRule(
+                        PROVIDER, "copy(..) | move(..)", before(call(WrittenFiles.class, "write", argument(1)))));
     }
 
     public static void openRandomAccess(String name, int mode) {
@@ -77,46 +76,41 @@ public final class WrittenFiles {
         }
     }
 
-    public static boolean rename(boolean hasSucceeded, File target) {
-        if (hasSucceeded) {
-            write(target);
-        }
-        return hasSucceeded;
-    }
-
-    /** Takes a file's name, as a string, a {@code File} or a {@code Path}. */
+    /** Takes a file's name, as a string, a {@code File} or a {@code Path}. Never returns if the file is shared. */
     public static void write(Object name) {
         Command command = Scopes.loggedCommand();
-        if (command == null) {
+        if (command == null || name == null) {
             return;
         }
         Scopes.suspend();
         try {
             Path file = Path.of(name.toString()).toAbsolutePath().normalize();
-            if (!isExempt(file)) {
-                report(command, file.toString());
+            if (!file.startsWith(hookDirectory.toPath()) && !isWritable(file.toString())) {
+                String resolved = file.toFile().getCanonicalPath();
+                if (!isWritable(resolved) && !CallStack.isLogging()) {
+                    refuse(command, resolved);
+                }
             }
         } catch (IOException | InvalidPathException ignored) {
-            // The list only serves a warning.
+            // The application's own call reports that.
         } finally {
             Scopes.exit();
         }
     }
 
-    private static boolean isExempt(Path file) {
-        return file.startsWith("/dev")
-                || file.startsWith("/proc")
-                || file.startsWith(hookDirectory.toPath())
-                || file.toString().contains("\n")
-                || CallStack.isLogging();
+    private static boolean isWritable(String file) {
+        return writable.matcher(file).find();
     }
 
-    private static synchronized void report(Command command, String file) throws IOException {
-        if (REPORTED.size() >= MAX_FILES || !REPORTED.add(file)) {
-            return;
-        }
-        try (OutputStream output = new FileOutputStream(new File(hookDirectory, "status/written"), true)) {
+    /** An exception would let the command choose another outcome. */
+    private static void refuse(Command command, String file) throws IOException {
+        try (OutputStream output = new FileOutputStream(new File(hookDirectory, "status/refused"), true)) {
             output.write((command.request() + " " + file + "\n").getBytes(StandardCharsets.UTF_8));
+            Thread.sleep(BLOCKED_MILLIS);
+        } catch (InterruptedException ignored) {
+            // The process ends either way.
+        } finally {
+            Runtime.getRuntime().halt(1);
         }
     }
 }

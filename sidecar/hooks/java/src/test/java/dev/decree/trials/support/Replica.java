@@ -10,6 +10,7 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -43,7 +44,15 @@ public final class Replica implements AutoCloseable {
 
     /** Does the same with further environment variables. */
     public Replica(Map<String, String> environment, String... arguments) throws Exception {
+        this(null, environment, arguments);
+    }
+
+    /** A {@code seed} is written only once the hook has loaded. */
+    private Replica(String seed, Map<String, String> environment, String... arguments) throws Exception {
         directory = Jvm.newDirectory();
+        if (seed != null) {
+            Files.writeString(directory.resolve("seed"), "?");
+        }
         ProcessBuilder java = Jvm.java(List.of(arguments));
         java.environment().put("JAVA_TOOL_OPTIONS", "\"-javaagent:" + installHook() + "\"");
         java.environment().put("DECREE_CLASS_ADDRESSES", Upstream.address());
@@ -51,7 +60,19 @@ public final class Replica implements AutoCloseable {
         process = java.redirectErrorStream(true)
                 .redirectOutput(directory.resolve("output").toFile())
                 .start();
+        if (seed != null) {
+            while (!Files.exists(statusFile("loaded")) && process.isAlive()) {
+                Thread.sleep(10);
+            }
+            Path written = Files.writeString(directory.resolve("seed.new"), seed);
+            Files.move(written, directory.resolve("seed"), StandardCopyOption.ATOMIC_MOVE);
+        }
         port = awaitPort();
+    }
+
+    /** Starts a {@link ScenarioServer} whose log has this start-up seed. */
+    public static Replica withSeed(String seed) throws Exception {
+        return new Replica(seed, Map.of(), "-cp", Jvm.CLASS_PATH, ScenarioServer.class.getName());
     }
 
     /** Starts a program on the tests' class path. */

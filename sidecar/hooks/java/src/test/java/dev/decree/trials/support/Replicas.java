@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
-import java.util.Map;
 
 /** The {@link ScenarioServer}s that all tests share. They end with the tests' JVM. */
 public final class Replicas {
@@ -30,15 +29,14 @@ public final class Replicas {
         return second;
     }
 
-    /** Returns one that has not reported nearly as many direct calls as the hook can. It also lists written files. */
+    /** Returns one that has not reported nearly as many direct calls as the hook can. */
     public static synchronized Replica withRoomForReports() throws Exception {
         if (reporting != null && reporting.directCallCount() > 25) {
             reporting.close();
             reporting = null;
         }
         if (reporting == null) {
-            reporting = new Replica(
-                    Map.of("DECREE_REPORT_WRITES", "1"), "-cp", Jvm.CLASS_PATH, ScenarioServer.class.getName());
+            reporting = Replica.of(ScenarioServer.class);
         }
         return reporting;
     }

@@ -7,9 +7,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::ops::Range;
 use std::process::Command;
 
-use crate::session::until;
-
-/// Below the default range of `decree dev`, which other test binaries use.
+/// Below the default range of `decree dev`.
 const ALL_PORTS: Range<u16> = 10_000..20_000;
 /// The sidecar's tests lock the same ranges, and may run at the same time.
 const PORTS_PER_TEST: u16 = 200;
@@ -21,7 +19,7 @@ thread_local! {
 
 fn claim_range() -> UdpSocket {
     let bind = |port: u16| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok();
-    until("a free range of ports", || Ok(ALL_PORTS.step_by(PORTS_PER_TEST.into()).find_map(bind))).unwrap()
+    ALL_PORTS.step_by(PORTS_PER_TEST.into()).find_map(bind).expect("fewer tests run than there are ranges")
 }
 
 /// Makes any `decree` that `command` starts choose its ports from this test's range.
