@@ -9,7 +9,7 @@ const CLIENT_RULES = [
   {
     // Before their first upload, the clients of OpenAI and Anthropic encode a form as a test, which draws a boundary.
     marker: 'data:,',
-    pattern: () => code`= (?=\(async \(\) => \{ try \{ (?:const|let|var) ID = \(? ["']Response["'] in)`,
+    pattern: () => code`= (?=\(async \(\) => \{ try \{ (?:const|let|var) ID (?:= \(?|; if \() ["']Response["'] in)`,
     rewrite: (text) => `${text}${RUNTIME}.outside`,
   },
   {

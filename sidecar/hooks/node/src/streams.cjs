@@ -243,10 +243,13 @@ class StreamableCall {
   }
 }
 
-/** Returns an error like that of `fetch`, but without the ports and the kind of closure, which differ between replicas. */
+/** Returns an error like that of `fetch`, without what differs between replicas: ports, paths and the kind of closure. */
 function brokenStream() {
   const cause = Object.assign(new Error('other side closed'), { name: 'SocketError', code: 'UND_ERR_SOCKET' });
-  return new TypeError('terminated', { cause });
+  const error = new TypeError('terminated', { cause });
+  cause.stack = String(cause);
+  error.stack = String(error);
+  return error;
 }
 
 function hookStreams() {

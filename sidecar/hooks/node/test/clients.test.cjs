@@ -5,8 +5,8 @@ const { test } = require('node:test');
 const { LOG_TIME, startReplica } = require('./support/replica.cjs');
 const { startSidecar } = require('./support/sidecar.cjs');
 
-async function consult({ shared }, origin) {
-  const { OpenAI, toFile } = require('openai');
+async function consult({ shared }, [origin, library]) {
+  const { OpenAI, toFile } = require(library);
   const client = (shared.client ??= new OpenAI({ baseURL: `${origin}/v1/upstreams/llm`, apiKey: 'unused' }));
   const observe = () => [Date.now(), Math.random(), crypto.randomUUID(), require('node:crypto').randomInt(1e9)];
   const prompt = () => ({ model: 'm', messages: [{ role: 'user', content: String(observe()) }] });
@@ -20,19 +20,21 @@ async function consult({ shared }, origin) {
   return [text, ...observe()];
 }
 
-test('the OpenAI client behaves equally in a new replica with slow calls and in a used one with fast calls', async (t) => {
-  const [fresh, slow] = [await startReplica(t), await startSidecar(t, { slow: true })];
-  const [used, fast] = [await startReplica(t), await startSidecar(t)];
-  await used.read(consult, fast.origin);
-  assert.deepEqual(fast.marks(), Array(5).fill('none'));
+for (const library of ['openai', 'openai7']) {
+  test(`${library} behaves equally in a new replica with slow calls and in a used one with fast calls`, async (t) => {
+    const [fresh, slow] = [await startReplica(t), await startSidecar(t, { slow: true })];
+    const [used, fast] = [await startReplica(t), await startSidecar(t)];
+    await used.read(consult, [fast.origin, library]);
+    assert.deepEqual(fast.marks(), Array(5).fill('none'));
 
-  const result = await fresh.command(consult, slow.origin);
-  assert.deepEqual(await used.command(consult, fast.origin), result);
-  assert.deepEqual(fast.calls, slow.calls);
-  assert.deepEqual(slow.marks(), Array(5).fill('7'));
-  assert.equal(result[0], 'abc');
-  assert.ok(result[1] >= LOG_TIME + 375 && result[1] <= LOG_TIME + 500, 'only the backoff advances the clock');
-});
+    const result = await fresh.command(consult, [slow.origin, library]);
+    assert.deepEqual(await used.command(consult, [fast.origin, library]), result);
+    assert.deepEqual(fast.calls, slow.calls);
+    assert.deepEqual(slow.marks(), Array(5).fill('7'));
+    assert.equal(result[0], 'abc');
+    assert.ok(result[1] >= LOG_TIME + 375 && result[1] <= LOG_TIME + 500, 'only the backoff advances the clock');
+  });
+}
 
 test('connections that expire during a command leave its clock', async (t) => {
   const [replica, { origin }] = [await startReplica(t), await startSidecar(t)];

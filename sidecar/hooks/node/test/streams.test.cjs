@@ -193,6 +193,14 @@ test('a broken stream differs from a whole one if the sidecar closes every conne
   assert.deepEqual(endings, [STREAMS.a.join(''), ['terminated', { name: 'SocketError', code: 'UND_ERR_SOCKET' }]]);
 });
 
+test("a broken stream's error has no paths", async () => {
+  const stacks = await atEveryPace(async () => {
+    const response = await fetch('https://api.test/a/broken');
+    return response.text().catch((error) => [error.stack, error.cause.stack]);
+  });
+  assert.deepEqual(stacks, ['TypeError: terminated', 'SocketError: other side closed']);
+});
+
 test('a reader that stops early holds back no later result', async () => {
   const results = await atEveryPace(async ({ shared }) => {
     const results = [];
