@@ -2,11 +2,13 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::LazyLock;
 
 use decree_wire::direct_call::{DirectCall, Kind};
 use decree_wire::hook::{Capability, DEFAULT_GENERATOR};
+use regex::Regex;
 
-use super::pattern::Pattern;
+use super::pattern::{Pattern, matches};
 use crate::render::compare::difference::Difference;
 
 /// The first generator with a stream for each function, ordered results and short waits that leave the clock alone.
@@ -20,6 +22,11 @@ const ROUNDING: &str = "The numbers are nearly equal. Floating-point results dep
     processor with node affinity.";
 const STORED_PATH: &str = "The values contain the path of {dir}, which differs between local copies. Pods mount their \
     volumes at one path, so they would agree on it. To compare the copies here, use paths relative to {dir}.";
+const STACK_TRACE: &str = "The copies differ in a stack trace, which depends on each copy's paths and timing. Leave stack \
+    traces out of responses and stored data. Express and many other Node frameworks do so with NODE_ENV=production.";
+/// A frame from Node or Java, or the start of Python's trace. JSON and HTML escape the white space.
+const STACK_FRAME: &str =
+    r"(?x) (\s|\\t|&nbsp;)at\x20[^\n]*?[a-z>]:\d+(:\d+|\)) | Traceback\x20\(most\x20recent";
 /// Why a replay can differ from copies that agreed live.
 pub(in crate::dev) const REPLAY_CAUSES: &str = "It runs later and faster, and has no reads. Look for use of the real \
     clock, for state that a read created, and for a background timer that changes the state. Replace such a timer with \
@@ -61,8 +68,12 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// Names `{dir}`, if some values are equal apart from its path.
-    pub(super) fn explain_by_path(&self, differences: &[Difference]) -> Option<&'static str> {
+    /// Names a stack trace that differs, or `{dir}` if some values are equal apart from its path.
+    pub(super) fn explain_by_values(&self, differences: &[Difference]) -> Option<&'static str> {
+        static FRAME: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(STACK_FRAME).ok());
+        if differences.iter().any(|found| found.values.iter().all(|value| matches(&FRAME, value))) {
+            return Some(STACK_TRACE);
+        }
         let without_path = |value: &String| {
             self.directories.iter().fold(value.clone(), |text, path| text.replace(path, "{dir}"))
         };
@@ -417,7 +428,27 @@ mod tests {
             (["a", "a"], false),
         ] {
             let found = Difference { place: Place::Body, values: values.map(String::from).into() };
-            assert_eq!(evidence.explain_by_path(&[found]).is_some(), expected, "{values:?}");
+            assert_eq!(evidence.explain_by_values(&[found]).is_some(), expected, "{values:?}");
         }
+    }
+
+    #[test]
+    fn a_stack_trace_is_named_only_if_every_copy_has_one() {
+        let cause = |values: [&str; 2]| {
+            let found = Difference { place: Place::Body, values: values.map(String::from).into() };
+            Evidence::default().explain_by_values(&[found])
+        };
+        for trace in [
+            r#""TypeError: terminated
+    at read (/app/a.cjs:249:10)""#,
+            "Error: failed<br> &nbsp; &nbsp;at /app/a.cjs:3:9",
+            r"java.io.IOException
+	at shop.Orders.add(Orders.java:12)",
+            "Traceback (most recent call last):",
+        ] {
+            assert_eq!(cause([trace, &format!("{trace} ")]), Some(STACK_TRACE), "{trace}");
+            assert_eq!(cause([trace, "paid"]), None);
+        }
+        assert_eq!(cause(["paid at 10:15:01", "paid at 10:15:02"]), None);
     }
 }

@@ -157,7 +157,7 @@ impl Reports {
 
     /// Whether the values themselves show their cause, so that no other needs to be considered.
     pub(super) fn is_evident(&self, differences: &[Difference]) -> bool {
-        self.evidence.explain_by_path(differences).is_some()
+        self.evidence.explain_by_values(differences).is_some()
             || Pattern::of(&Vec::from_iter(differences)) == Pattern::Rounding
     }
 
@@ -228,7 +228,7 @@ impl Reports {
 
     /// Weighs the evidence that responses and files have in common.
     fn explain(&self, source: Source, finding: &Finding<'_>, hook: Hook) {
-        if let Some(cause) = self.evidence.explain_by_path(&finding.differences) {
+        if let Some(cause) = self.evidence.explain_by_values(&finding.differences) {
             return self.advise_once(cause);
         }
         if !finding.differences.iter().all(is_duration) {
