@@ -313,7 +313,8 @@ impl Agent {
         troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
-        troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
+        let do_other_keys_wait = self.engine().is_some_and(|engine| engine.replica.do_other_keys_wait());
+        troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble(do_other_keys_wait)));
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.late_call()));
         troubles.extend(self.0.features.events.trouble());
         troubles.extend(self.0.features.import.get().and_then(|import| import.trouble()));

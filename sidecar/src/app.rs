@@ -120,6 +120,11 @@ impl Outcome {
         (self.body.len() + headers + 16) as u64
     }
 
+    /// The same, without a body that is in the spool.
+    pub(crate) fn size_in_memory(&self) -> u64 {
+        self.size() - if self.body.is_spooled() { self.body.len() as u64 } else { 0 }
+    }
+
     /// Whether the body is only the start of a stream that reached a time limit.
     pub(crate) fn is_stopped_stream(&self) -> bool {
         self.headers.last().is_some_and(|(name, _)| name == decree_wire::attributes::header::STREAM_STOPPED)

@@ -65,7 +65,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
-use crate::agent::shutdown::{Phase, StepInputs};
+use crate::agent::shutdown::{Phase, SIGTERM_TIMEOUT, StepInputs};
 use crate::backend::raft::member::LocalMember;
 use crate::config::watcher::Watch;
 use crate::config::{Config, Locations};
@@ -190,6 +190,9 @@ pub async fn run(config: Config) -> Result<(), Error> {
 
     let result = supervise(&mut tasks, &agent, &flushed).await;
     flushed.cancel();
+    if let Some(calls) = agent.features().calls.get() {
+        calls.interrupt();
+    }
     stopped.cancel();
     if timeout(CLOSE_TIMEOUT, tasks.join_all()).await.is_err() {
         tracing::warn!("abandoning tasks that did not stop in time");
@@ -238,7 +241,8 @@ async fn start_listeners(
     let proxy_listener = listen(locations.replicate).await?;
     crate::hook::publish_proxy(&locations.run, locations.replicate, &agent.pod().ip);
     let socket_listener = listen_unix(&locations.socket())?;
-    let local_limits = Limits::new(FileBudget::of_process().local_connections);
+    let local_limits =
+        Limits { waits_when_full: true, ..Limits::new(FileBudget::of_process().local_connections) };
     let proxy_limits = Limits::new(FileBudget::of_process().connections);
     let scaled = |per_command: usize| {
         let scale = agent.features().scale.clone();
@@ -261,6 +265,7 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
     let mut engine_stopped = false;
     let mut has_left = false;
+    let mut last_command = None;
     loop {
         let phase = agent.phase();
         tokio::select! {
@@ -291,7 +296,7 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
             if has_left {
                 features::leave(agent).await;
             }
-        } else {
+        } else if !finishes_commands(agent, inputs, &mut last_command) {
             agent.shutdown().step(inputs);
         }
         let next_phase = agent.phase();
@@ -316,6 +321,25 @@ fn finishes_streams(agent: &Agent, must_leave: bool) -> bool {
     calls.stop_claiming();
     let reserve = if must_leave { LEAVE_RESERVE } else { Duration::ZERO };
     shutdown.phase == Phase::Draining && calls.has_streams() && Instant::now() + reserve < deadline
+}
+
+/// Whether a drain that could end must go on for commands with recorded calls. Cutting those costs a rebuild of the
+/// application. `last_command` is when one was last seen running.
+fn finishes_commands(agent: &Agent, inputs: StepInputs, last_command: &mut Option<Instant>) -> bool {
+    let shutdown = agent.shutdown().current();
+    let now = Instant::now();
+    let Some((calls, deadline)) = agent.features().calls.get().zip(shutdown.flush_deadline()) else {
+        return false;
+    };
+    if inputs.alone || now >= deadline || last_command.is_none() && !shutdown.ends_drain(inputs, now) {
+        return false;
+    }
+    if calls.finish_commands() {
+        *last_command = Some(now);
+        return true;
+    }
+    // Its outcome may not be in the log yet.
+    !inputs.quiet && last_command.is_some_and(|seen| now < seen + SIGTERM_TIMEOUT)
 }
 
 async fn listen(address: SocketAddr) -> Result<impl Listener<Addr = SocketAddr>, Error> {

@@ -47,7 +47,7 @@ pub use crate::replica::crash::{Crash, CrashPoint};
 pub use application::Application;
 pub use bucket::{Bucket, StoredSnapshot};
 pub use subscriptions::{AppendedEvents, Endpoint, SelectedEvent};
-pub use upstream::{CallError, RecordedUpstreams, StreamBody};
+pub use upstream::{CallError, OpenStream, RecordedUpstreams, StreamBody};
 
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
 pub fn begin(seed: u64) {
@@ -332,8 +332,14 @@ impl Sidecar {
         &self.replica
     }
 
-    pub fn upstreams(&self) -> RecordedUpstreams {
-        RecordedUpstreams(self.calls.clone())
+    /// Also returns the task that [`RecordedUpstreams::open`] needs.
+    pub fn upstreams(&self) -> (RecordedUpstreams, Task) {
+        let (upstreams, running) = RecordedUpstreams::new(self.calls.clone());
+        let task = Box::pin(async {
+            running.await;
+            "the calls' task ended".into()
+        });
+        (upstreams, task)
     }
 
     /// The next position of an agent that is Ready and would forward a read to its application.

@@ -17,8 +17,9 @@ use crate::model::{self, Revision};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, LONG_TURN_CLASS, ROLLING, SAVE_PATH};
+use crate::turns::Turn;
 use crate::world::{HandoverStep, TakenStep, World};
-use crate::{handovers, long_turns, sharing, upstream};
+use crate::{handovers, long_turns, sharing, turns, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";
@@ -109,7 +110,7 @@ impl Application {
                 container.running.take_if(|instance| Some(instance.number) == connected);
             }
             let Some(instance) = container.instance(connected) else { break };
-            if is_poison || world.injects(rate) {
+            if is_poison || !turns::is_turn(&world, place.position) && world.injects(rate) {
                 outcomes.push(outcome(if is_poison { 500 } else { 429 }, Bytes::new()));
                 break;
             }
@@ -181,6 +182,7 @@ impl Application {
 
     async fn deliver_all(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
         let upstreams = self.upstreams.lock().clone();
+        let mut effect = None;
         if let Some(upstreams) = upstreams {
             for delivery in batch {
                 let position = delivery.place.position;
@@ -188,9 +190,24 @@ impl Application {
                 if !upstream::consult(&self.process, &upstreams, self.class, position, rules).await {
                     return Ok(vec![outcome(503, Bytes::new())]);
                 }
+                if turns::is_turn(&self.process.world.lock(), position) {
+                    let turn = Turn {
+                        process: &self.process,
+                        upstreams: &upstreams,
+                        id: (self.class, position, rules),
+                    };
+                    let Some(replies) = turn.run().await else { return Ok(vec![outcome(503, Bytes::new())]) };
+                    effect = Some((turn.id, replies));
+                }
             }
         }
-        self.process.perform("crashes at a delivery", || self.handle(batch)).await
+        let outcomes = self.process.perform("crashes at a delivery", || self.handle(batch)).await?;
+        if let Some((id, replies)) = effect
+            && outcomes.iter().all(|outcome| outcome.status == 200)
+        {
+            turns::check_effect(&mut self.process.world.lock(), id, replies);
+        }
+        Ok(outcomes)
     }
 
     /// Closes the connection before the end of `response`.

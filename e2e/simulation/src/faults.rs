@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_sidecar::simulation;
+use decree_sidecar::simulation::{self, RecordedUpstreams};
 
 use crate::cluster::Cluster;
 use crate::damage::DamagedFile;
@@ -19,6 +19,7 @@ pub(crate) struct Faults {
 impl Faults {
     pub(crate) fn tick(&mut self, cluster: &mut Cluster, operator: &mut Operator) {
         let index = cluster.random_pod();
+        stop_sidecars(cluster, index);
         let ends_outages = cluster.once_in(8);
         let fault = {
             let mut world = cluster.world.lock();
@@ -64,6 +65,26 @@ impl Faults {
                 self.is_log_down = true;
                 cluster.world.lock().log.set_unavailable(true);
             }
+        }
+    }
+}
+
+/// Sometimes lets the sidecar at `index` reach the end of its grace period. It cuts its calls, and exits a moment later.
+fn stop_sidecars(cluster: &mut Cluster, index: usize) {
+    if !cluster.world.lock().scenario.has_streams {
+        return;
+    }
+    let now = simulation::now();
+    let pod = &mut cluster.pods[index];
+    if pod.sidecar.is_some() && pod.exits_at.is_none() && cluster.world.lock().injects(0.02) {
+        tracing::info!(parent: &pod.span, "the sidecar stops");
+        cluster.world.lock().count("sidecars that cut their calls");
+        pod.application.upstreams.lock().iter().for_each(RecordedUpstreams::close);
+        pod.exits_at = Some(now + Duration::from_secs(2));
+    }
+    for index in 0..cluster.pods.len() {
+        if cluster.pods[index].exits_at.take_if(|exit| *exit <= now).is_some() {
+            cluster.kill_sidecar(index);
         }
     }
 }

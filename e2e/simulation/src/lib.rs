@@ -33,7 +33,7 @@
 //! | 300 to 399 of every 600 | Subscriptions | The log has exactly the model's events. Each is delivered or listed as refused, and no trim deletes an unsent one. |
 //! | 400 to 499 of every 600, and all from 1,000,000 | All three | Also with events that are poison for the receiving class |
 //! | 600 to 699 of every 1,200 | Origins, and resyncs from any pod | Each migration draws a secret, which all Ready agents of an activation must share. Another pod loads and checks a resync's snapshot first, and none serves that of an aborted one. Afterward, no agent applies a command with its old state. |
-//! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes | Every replica and replay gets the same lines and the same end. No incomplete stream ends without an error. |
+//! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes or stops. The application reacts to errors, leaves streams and exceeds time limits. | Every replica and replay gets the same lines and the same end, and applies a command with the same. No incomplete stream ends without an error. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
 //! | 2,600 to 2,603 | In place of the faults, turns of 150 seconds with keys | Each snapshot stops the keys only once, is stored, and reports its wait for the pacing. |
 //! | The last 1,200 of every 4,800 | An old protocol level, which is raised under load in two thirds of them | All of the above |
@@ -49,6 +49,7 @@
 //! | A rebuild from a class's only snapshot, until its damaged file is put back | Damage is found when a file is read. |
 //! | Decisions in an accepted replay, and the calls of a command that another revision has replayed | Other code can apply a command. |
 //! | The calls of a skipped command, and the acknowledged decisions after it | Limits of skipping |
+//! | A turn that one pod alone rejects after its calls | Such a pod may repeat a failed call that the others have accepted. |
 //! | A client that gets no outcome, and a call after a trim, if the agent is rebuilt or halts | The client must retry. |
 //! | A second delivery, and an event without data | Idempotent commands and aborted responses |
 
@@ -96,6 +97,7 @@ mod sharing;
 mod sharing_crashes;
 mod streams;
 mod subscriptions;
+mod turns;
 mod upstream;
 mod workload;
 mod world;

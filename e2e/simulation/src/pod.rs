@@ -46,6 +46,8 @@ pub(crate) struct Pod {
     pub(crate) heartbeat: Option<(Heartbeat, Duration)>,
     /// No container starts before this time.
     pub(crate) starts_at: Duration,
+    /// Set once the sidecar has cut its calls in order to stop.
+    pub(crate) exits_at: Option<Duration>,
     pub(crate) span: Span,
     directory: TempDir,
 }
@@ -77,6 +79,7 @@ impl Pod {
             shutdown: None,
             heartbeat: None,
             starts_at: Duration::ZERO,
+            exits_at: None,
             directory: directory.expect("create a temporary directory"),
         }
     }
@@ -206,7 +209,12 @@ impl Pod {
                     tasks.push(sidecar.run_subscriptions(Box::new(endpoint)));
                 }
                 let makes_calls = process.world.lock().scenario.classes[self.application.class].makes_calls;
-                *self.application.upstreams.lock() = makes_calls.then(|| sidecar.upstreams());
+                let (upstreams, calling) = sidecar.upstreams();
+                *self.application.upstreams.lock() = makes_calls.then_some(upstreams);
+                if process.world.lock().scenario.has_streams {
+                    tasks.push(calling);
+                }
+                self.exits_at = None;
                 self.sidecar = Some(Arc::new(sidecar));
                 tasks.into_iter().map(|task| Box::pin(async { Some(task.await) }) as Task).collect()
             }

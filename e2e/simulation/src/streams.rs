@@ -22,7 +22,12 @@ pub(crate) fn start(process: &Arc<Process>) -> Box<dyn StreamBody> {
     if breaks {
         unsent.push_str("half a line");
     }
-    Box::new(Model { process: Arc::clone(process), unsent: unsent.into(), breaks })
+    send(process, unsent, breaks)
+}
+
+/// A stream that sends `text` in pieces, and then ends or breaks.
+pub(crate) fn send(process: &Arc<Process>, text: String, breaks: bool) -> Box<dyn StreamBody> {
+    Box::new(Model { process: Arc::clone(process), unsent: text.into(), breaks })
 }
 
 fn line(stream: usize, index: usize) -> String {

@@ -29,10 +29,25 @@ pub(crate) async fn consult(
         || tokio::join!(biased; call(0, "a"), call(1, FRAGILE)) == (true, true) && call(2, "a").await
 }
 
-/// Whether a revision with other requests may have replayed the command. The calls of either one close the other's.
-fn is_contested(world: &World, call: CallId) -> bool {
-    let (class, position, ..) = call;
-    class == ROLLING && world.releases.replays_of(position).any(Attempt::changes_rules)
+/// Whether a call of the command at `position` may get `error` in place of a recorded response.
+pub(crate) fn may_lack_record(
+    world: &mut World,
+    class: ClassId,
+    position: Position,
+    error: &CallError,
+) -> bool {
+    // The agent has fallen behind the log's start, and rebuilds its application.
+    let is_trimmed = *error == CallError::Trimmed && world.log_start > Position(0);
+    // An agent whose configuration is stale can deliver a command that the others never received.
+    if is_trimmed || world.models[class].skipped().contains(&position) {
+        return true;
+    }
+    // A revision with other requests may have replayed the command. The calls of either one close the other's.
+    let is_contested = class == ROLLING && world.releases.replays_of(position).any(Attempt::changes_rules);
+    if is_contested {
+        world.count("calls closed by another revision");
+    }
+    is_contested
 }
 
 async fn call(process: &Arc<Process>, upstreams: &RecordedUpstreams, id: CallId, request: &str) -> bool {
@@ -86,11 +101,7 @@ async fn call(process: &Arc<Process>, upstreams: &RecordedUpstreams, id: CallId,
         Ok((_, answer)) if *world.answers.entry(id).or_insert_with(|| answer.clone()) == answer => {
             world.count("recorded responses");
         }
-        // The agent has fallen behind the log's start, and rebuilds its application.
-        Err(CallError::Trimmed) if world.log_start > Position(0) => {}
-        // An agent whose configuration is stale can deliver a command that the others never received.
-        Err(_) if world.models[id.0].skipped().contains(&id.1) => {}
-        Err(_) if is_contested(&world, id) => world.count("calls closed by another revision"),
+        Err(error) if may_lack_record(&mut world, id.0, id.1, &error) => {}
         other => world.fail(&format!("call {id:?} got {other:?}, which is not its first answer")),
     }
     true

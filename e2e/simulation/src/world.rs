@@ -21,6 +21,7 @@ use crate::scenario::{
     SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
+use crate::turns::Turns;
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -175,6 +176,7 @@ pub(crate) struct World {
     /// The first response that any application got to each of a command's calls.
     pub(crate) answers: BTreeMap<CallId, Bytes>,
     pub(crate) streams: Vec<StreamRecord>,
+    pub(crate) turns: Turns,
     pub(crate) upstream_outage_end: Duration,
     /// How many of each command's calls met an outage.
     pub(crate) failed_calls: BTreeMap<(ClassId, Position), u32>,
@@ -237,6 +239,7 @@ impl World {
             shared: SharedStates::default(),
             answers: BTreeMap::new(),
             streams: Vec::new(),
+            turns: Turns::default(),
             upstream_outage_end: Duration::ZERO,
             failed_calls: BTreeMap::new(),
             accidental_aborts: BTreeSet::new(),

@@ -58,6 +58,12 @@ fn seeds_with_streams_give_every_replica_the_same_lines_and_the_same_end() {
         ("streams broken by the upstream", 5),
         ("crashes in a stream", 1),
         ("streams broken by a lost caller", 5),
+        ("turns applied", 100),
+        ("turns rejected after a failed call", 10),
+        ("streams left early", 10),
+        ("error events", 5),
+        ("turns that exceed their time limit", 1),
+        ("sidecars that cut their calls", 10),
         ("overlapping deliveries", 10),
         ("snapshots stored", 5),
     ] {

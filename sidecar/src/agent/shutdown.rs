@@ -21,6 +21,7 @@
 //! - If the application has its own `preStop` sleep for slow load balancers, both listeners stay open that
 //!   long. The application serves normally until its SIGTERM arrives after the sleep.
 //! - With handovers, the last active agents save a final snapshot before they count as flushed.
+//! - The commands with recorded calls that are running then may finish, until the grace period is nearly over.
 //! - Reads are forwarded until SIGTERM.
 //! - A voter keeps voting until the group removes it or the grace period is nearly over. Its disk is deleted
 //!   with the pod, and a rollout must not cost the group its quorum.

@@ -274,8 +274,9 @@ impl HttpApp {
         let read = stream::read(headers, body, |data| writer.push(data), arbiter, position);
         let ended = match delivery {
             Some(delivery) if self.settings().target == Target::Replicate => {
-                // The limits start over once, when the replicas have agreed on where to stop.
-                let max_duration = 2 * arbiter.limits().timeout();
+                // The limits start over once, when the replicas have agreed on where to stop. A handler with recorded calls
+                // gets the idle limit before that.
+                let max_duration = 2 * arbiter.limits().timeout() + arbiter.limits().idle_timeout();
                 tokio::select! {
                     biased;
                     ended = read => ended,

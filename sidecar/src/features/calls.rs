@@ -9,8 +9,11 @@
 //! ```
 //!
 //! An attempt that the application rejects after a failed call is retried with a backoff that grows to 30 seconds. A
-//! rebuild repeats those attempts from the log, without the backoff. Quotas and a nearly full disk do not block a
-//! call's response.
+//! rebuild repeats those attempts from the log, without the backoff, and the log says which calls each [`retry`] makes
+//! again. Quotas and a nearly full disk do not block a call's response.
+//!
+//! The application must see nothing that the log lacks. A sidecar that stops therefore finishes the commands that it has
+//! begun. If it must cut their calls instead, their attempts are in doubt, however the application responds.
 //!
 //! A stream takes the same path in pieces. The agent that makes the call reads it from a [`source`], and appends it through
 //! the [`outbox`]. Every agent, including that one, passes it on from the log through a [`feed`].
@@ -20,6 +23,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -30,9 +34,11 @@ use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::log::Log;
 use crate::proposal::{OwnCommands, Renewals};
+use crate::protocol::calls::error_event::ends_with_error;
 use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
 use crate::protocol::calls::stream::StreamEnd;
@@ -49,7 +55,9 @@ mod feed;
 mod late;
 mod lookahead;
 mod outbox;
+mod overtime;
 mod precedence;
+mod retry;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -79,6 +87,9 @@ pub(crate) struct Calls {
     pub(crate) renewals: Renewals,
     late: Mutex<LateCalls>,
     backtest: OnceLock<Arc<CallBudget>>,
+    /// No further attempt begins at a command that may make recorded calls.
+    is_finishing: AtomicBool,
+    interrupted: CancellationToken,
 }
 
 /// The delivery of a command that may make recorded calls. Dropping it ends the waits of its calls.
@@ -106,6 +117,8 @@ impl Calls {
             renewals: Renewals::default(),
             late: Mutex::default(),
             backtest: OnceLock::new(),
+            is_finishing: AtomicBool::new(false),
+            interrupted: CancellationToken::new(),
         })
     }
 
@@ -122,6 +135,18 @@ impl Calls {
     /// Whether a stream could break if this agent stopped now.
     pub(crate) fn has_streams(&self) -> bool {
         self.elections.outbox.has_streams()
+    }
+
+    /// Begins no more commands that may make recorded calls. Returns whether any is still running.
+    pub(crate) fn finish_commands(&self) -> bool {
+        self.is_finishing.store(true, Ordering::Relaxed);
+        !self.in_delivery.lock().is_empty()
+    }
+
+    /// Puts the running commands in doubt. Call it before the application can notice that its calls are cut.
+    pub(crate) fn interrupt(&self) {
+        self.is_finishing.store(true, Ordering::Relaxed);
+        self.interrupted.cancel();
     }
 
     /// Lets the application depart from the history: it may abort any response, and make the calls that `live` allows.
@@ -178,14 +203,16 @@ impl Calls {
     }
 
     /// Reports a long wait, which explains this agent's lag.
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
+    pub(crate) fn trouble(&self, do_other_keys_wait: bool) -> Option<Trouble> {
         let in_delivery = self.in_delivery.lock();
         let command = in_delivery.values().find(|command| command.waiting_for() >= Some(REPORT_AFTER))?;
-        let message = format!(
-            "The command at position {} is waiting for a recorded call. Later commands {}wait too.",
-            command.position,
-            if command.has_key { "with its key " } else { "" }
-        );
+        let later = match (command.has_key, do_other_keys_wait) {
+            (false, _) => "Later commands wait too.",
+            (true, false) => "Later commands with its key wait too.",
+            (true, true) => "Later commands wait too, including those with other keys.",
+        };
+        let message =
+            format!("The command at position {} is waiting for a recorded call. {later}", command.position);
         Some(Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
     }
 
@@ -327,6 +354,10 @@ impl Calls {
         loop {
             let pass_on = |records: &CommandRecords| {
                 let stream = records.stream(&pending.id)?;
+                // Clients react to an error event at once, so it waits until the log shows whether the call has failed.
+                if ends_with_error(stream.head.unit, &stream.body) {
+                    return None;
+                }
                 feed.update(&stream.head, &stream.body).then_some(())
             };
             pinned.wait_for(pass_on).await;

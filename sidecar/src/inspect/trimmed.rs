@@ -11,6 +11,7 @@ use super::scan::Scan;
 use super::source::Reach;
 use super::story::{ClassStory, CommandResult, FoundIn, Story};
 use super::{horizon, shown};
+use crate::protocol::calls::retry;
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{AppState, Segment};
 
@@ -106,11 +107,10 @@ fn add(scan: &Scan<'_>, story: &mut Story, class: &str, stored: StoredCommand) {
         shown::add_request(story, &stored.identity, &stored.command);
     }
     let status = stored.response.map(|response| response.fingerprint.status()).or(stored.aborted_status);
-    let calls = stored
-        .calls
-        .responses
-        .into_iter()
-        .map(|(id, encoded)| shown::call(id, Some(&encoded[..]), &scan.facts.buffers));
+    let mut responses = stored.calls.responses;
+    responses.retain(|id, _| !retry::is_decision(id));
+    let calls =
+        responses.into_iter().map(|(id, encoded)| shown::call(id, Some(&encoded[..]), &scan.facts.buffers));
     let calls = shown::first_calls(story, calls);
     story.classes.push(ClassStory {
         aborted: stored.aborted_status.is_some(),

@@ -5,9 +5,11 @@ use decree_wire::position::Position;
 
 use super::note::CallId;
 
+pub(crate) mod error_event;
 pub(crate) mod ledger;
 pub(crate) mod message;
 pub(crate) mod records;
+pub(crate) mod retry;
 pub(crate) mod span;
 pub(crate) mod stream;
 pub(crate) mod transcript;

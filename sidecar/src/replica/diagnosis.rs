@@ -237,8 +237,6 @@ pub(super) fn upstream_unavailable(
     trouble(reason::UPSTREAM_UNAVAILABLE, message)
 }
 
-pub(super) const CALL_TRIMMED: &str = "the log was trimmed past the responses to a command's recorded calls";
-
 /// Describes a command by its method and path, or else by its type. The query is left out, as it may hold secrets.
 pub(super) fn describe(command: &Command) -> String {
     let request = command

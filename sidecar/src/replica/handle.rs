@@ -97,6 +97,12 @@ impl Handle {
         self.state.status.read().keyless.clone()
     }
 
+    /// Whether the commands in delivery hold back commands with other keys.
+    pub(crate) fn do_other_keys_wait(&self) -> bool {
+        let delivery = &self.state.status.read().delivery;
+        delivery.lanes.is_empty() || delivery.is_overlap_blocked
+    }
+
     /// Whether a delivery is in flight or has just finished, in which case its waiters are about to be
     /// notified.
     pub fn is_delivering(&self) -> bool {

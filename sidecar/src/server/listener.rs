@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   accept ─▶ full? ─ evict the longest idle ─▶ connection ─▶ validate request ─▶ router
-//!                 └─ none idle: 503                 │
+//!                 └─ none idle: 503, or wait        │
 //!            every second: close if timed out ◀── activity (idle, head, busy, stalled)
 //! ```
 
@@ -16,7 +16,7 @@ use axum::serve::Listener;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, Id, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::util::task::erase;
@@ -39,6 +39,10 @@ pub use validation::{HEAD_BYTES, HEADERS};
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that in-flight requests get to finish when a listener closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a connection must be idle before a listener that waits evicts it. A new one may be about to send a request.
+const MIN_IDLE_TIME: Duration = Duration::from_secs(1);
+/// Interval between such a listener's checks for an idle connection.
+const FULL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
@@ -47,12 +51,14 @@ pub struct Limits {
     pub connections: usize,
     /// Client timeouts.
     pub patience: Timeouts,
+    /// At the limit, new connections wait in the kernel's queue. A recorded call must not fail in one replica alone.
+    pub waits_when_full: bool,
 }
 
 impl Limits {
     /// Creates limits with the given connection limit and the default timeouts.
     pub const fn new(connections: usize) -> Self {
-        Self { connections, patience: Timeouts::DEFAULT }
+        Self { connections, patience: Timeouts::DEFAULT, waits_when_full: false }
     }
 }
 
@@ -81,12 +87,14 @@ pub(crate) async fn serve_scaled<L>(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         server.raise_limit(limits.connections + extra());
+        let may_accept = !limits.waits_when_full || server.make_room(MIN_IDLE_TIME);
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
             Some(joined) = server.tasks.join_next_with_id(), if !server.tasks.is_empty() => server.on_task_exit(joined),
             _ = ticks.tick(), if !server.open.is_empty() => server.close_timed_out(Instant::now()),
-            (io, address) = listener.accept() => server.admit(io, Client::at(&address)),
+            (io, address) = listener.accept(), if may_accept => server.admit(io, Client::at(&address)),
+            () = async { sleep(FULL_POLL_INTERVAL).await }, if !may_accept => {}
         }
     }
     drop(listener);
@@ -126,7 +134,7 @@ impl Server {
 
     fn admit<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&mut self, io: I, client: Option<Client>) {
         while self.rejections.try_join_next().is_some() {}
-        if self.open.len() >= self.limits.connections && !self.evict_idle() {
+        if !self.make_room(Duration::ZERO) {
             overload::reject(&mut self.rejections, io);
             return;
         }
@@ -143,10 +151,13 @@ impl Server {
         self.open.insert(task.id(), (activity, task));
     }
 
-    /// Closes the connection that has been idle the longest. Returns `false` if none is idle.
-    fn evict_idle(&mut self) -> bool {
+    /// At the limit, closes the connection that has been idle the longest. Returns `false` if none has for `min_idle`.
+    fn make_room(&mut self, min_idle: Duration) -> bool {
+        if self.open.len() < self.limits.connections {
+            return true;
+        }
         let idle = self.open.iter().filter_map(|(id, (activity, _))| Some((activity.idle_since()?, *id)));
-        let Some((_, id)) = idle.min() else { return false };
+        let Some((_, id)) = idle.min().filter(|(since, _)| since.elapsed() >= min_idle) else { return false };
         self.abort(id, "evicted at the connection limit");
         true
     }

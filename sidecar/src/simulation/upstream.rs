@@ -1,27 +1,66 @@
 //! Recorded calls from a simulated application.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::position::Position;
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
-use crate::features::calls::{self, Calls, StreamFeed, UpstreamResponse, UpstreamStream};
+use crate::features::calls::{self, Calls, StreamFeed, Units, UpstreamResponse, UpstreamStream};
 use crate::protocol::calls::message::{RecordedResponse, RequestHash};
 use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
 use crate::util::buffer::BufferPool;
 
 /// A sidecar's endpoint for recorded calls.
 #[derive(Clone, Debug)]
-pub struct RecordedUpstreams(pub(super) Arc<Calls>);
+pub struct RecordedUpstreams {
+    calls: Arc<Calls>,
+    /// The calls that go on without their application.
+    background: mpsc::Sender<BoxFuture<'static, ()>>,
+    closed: CancellationToken,
+}
+
+/// The response to a call from [`RecordedUpstreams::open`]. Dropping it leaves the stream.
+#[derive(Debug)]
+pub struct OpenStream {
+    units: Units,
+    result: oneshot::Receiver<Result<RecordedResponse, CallError>>,
+    closed: CancellationToken,
+}
+
+impl OpenStream {
+    pub async fn next_line(&mut self) -> Option<Bytes> {
+        self.closed.run_until_cancelled(self.units.next()).await.flatten()
+    }
+
+    /// Whether the stream was complete. Call it after the last line.
+    ///
+    /// # Errors
+    /// If the call is cut, or not recorded to its end.
+    pub async fn end(self) -> Result<bool, CallError> {
+        let result = self.closed.run_until_cancelled(self.result).await.and_then(Result::ok);
+        match result.ok_or(CallError::Cut)??.end() {
+            StreamEnd::Abandoned => Err(CallError::Other("was abandoned".into())),
+            end => Ok(end == StreamEnd::Complete),
+        }
+    }
+}
 
 /// Why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
     /// The sidecar will rebuild the application.
     Trimmed,
+    /// The sidecar is stopping.
+    Cut,
+    /// The upstream has responded with this status instead of a stream.
+    Status(u16),
     Other(String),
 }
 
@@ -33,6 +72,54 @@ pub trait StreamBody: Send {
 }
 
 impl RecordedUpstreams {
+    /// Also returns the task that [`Self::open`] needs.
+    pub(super) fn new(calls: Arc<Calls>) -> (Self, impl Future<Output = ()>) {
+        let (background, mut queue) = mpsc::channel(1024);
+        let running =
+            stream::poll_fn(move |context| queue.poll_recv(context)).for_each_concurrent(None, |call| call);
+        (Self { calls, background, closed: CancellationToken::new() }, running)
+    }
+
+    /// Like [`Self::stream`], but returns at the first line. The call goes on if the application leaves it.
+    ///
+    /// # Errors
+    /// If no stream begins.
+    pub async fn open(
+        &self,
+        position: Position,
+        name: &'static str,
+        request: Bytes,
+        upstream: impl Future<Output = Result<Box<dyn StreamBody>, u16>> + Send + 'static,
+    ) -> Result<OpenStream, CallError> {
+        let (feed, reader) = StreamFeed::new(&BufferPool::default());
+        let (sender, result) = oneshot::channel();
+        let endpoint = self.clone();
+        let calling = Box::pin(async move {
+            let upstream = async { upstream.await.map_or_else(|status| failure(status).into(), lines) };
+            let _ =
+                sender.send(Box::pin(endpoint.record(position, name, &request, Some(feed), upstream)).await);
+        });
+        let opening = async {
+            self.background.send(calling).await.map_err(|_| CallError::Cut)?;
+            match reader.begin().await {
+                Some((_, units)) => Ok(OpenStream { units, result, closed: self.closed.clone() }),
+                None => Err(CallError::Status(result.await.map_err(|_| CallError::Cut)??.status)),
+            }
+        };
+        self.closed.run_until_cancelled(opening).await.unwrap_or(Err(CallError::Cut))
+    }
+
+    /// Does what the sidecar does when the response to the command at `position` exceeds its time limit.
+    pub async fn break_streams(&self, position: Position) -> Infallible {
+        self.calls.break_streams(position).await
+    }
+
+    /// Cuts the calls from [`Self::open`], as a sidecar does when it must stop.
+    pub fn close(&self) {
+        self.calls.interrupt();
+        self.closed.cancel();
+    }
+
     /// Returns the status and body for a `request` of the command at `position`. `upstream` is polled only if this
     /// agent makes the call.
     ///
@@ -66,12 +153,7 @@ impl RecordedUpstreams {
         upstream: impl Future<Output = Result<Box<dyn StreamBody>, u16>>,
         mut on_line: impl FnMut(Bytes),
     ) -> Result<u16, CallError> {
-        let upstream = async {
-            match upstream.await {
-                Ok(body) => lines(body),
-                Err(status) => failure(status).into(),
-            }
-        };
+        let upstream = async { upstream.await.map_or_else(|status| failure(status).into(), lines) };
         let (feed, reader) = StreamFeed::new(&BufferPool::default());
         let reading = async {
             let Some((_, mut units)) = reader.begin().await else { return };
@@ -98,11 +180,11 @@ impl RecordedUpstreams {
     ) -> Result<RecordedResponse, CallError> {
         let mark = position.to_string();
         let command = self
-            .0
+            .calls
             .command(name, Some(mark.as_bytes()))
             .ok_or_else(|| CallError::Other("was passed through".into()))?;
         let hash = RequestHash::of(name, "POST", "/", request);
-        self.0.call(&command, hash, feed, |_| upstream).await.map_err(|error| match error {
+        self.calls.call(&command, hash, feed, |_| upstream).await.map_err(|error| match error {
             calls::Error::Trimmed => CallError::Trimmed,
             error => CallError::Other(error.to_string()),
         })

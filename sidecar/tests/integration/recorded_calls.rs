@@ -1,6 +1,7 @@
 //! Recorded calls among sidecar processes on loopback. The cluster tests cover Kafka and Pulsar.
 
 mod fixture;
+mod interruptions;
 mod streams;
 
 use std::sync::atomic::Ordering::SeqCst;

@@ -17,7 +17,7 @@ const SHORT: Timeouts =
     Timeouts { head: Duration::from_secs(1), idle: Duration::from_secs(3), pause: Duration::from_secs(2) };
 
 fn limits(connections: usize) -> Limits {
-    Limits { connections, patience: SHORT }
+    Limits { patience: SHORT, ..Limits::new(connections) }
 }
 
 #[tokio::test]
@@ -67,6 +67,15 @@ async fn a_stalled_request_body_times_out() {
         assert_eq!(response.lines().next(), Some(format!("HTTP/1.1 {status}").as_str()), "{response}");
     }
     assert_eq!(send("GET", &format!("{}/other", agent.replicate), &[], "x").await.text(), "x");
+}
+
+#[tokio::test]
+async fn a_full_listener_that_waits_serves_every_connection_of_a_burst() {
+    let agent = start_with_limits(apply(), 1, Limits { waits_when_full: true, ..Limits::new(4) }).await;
+    let request = b"POST /v1/commands HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 1\r\n\r\nx";
+    for response in futures::future::join_all((0..40).map(|_| exchange(&agent.api, request))).await {
+        assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
+    }
 }
 
 #[tokio::test]
@@ -124,7 +133,7 @@ async fn slow(base_url: &str, request: &str, buffer_bytes: u32) -> TcpStream {
 #[tokio::test]
 async fn a_slow_download_does_not_count_as_idle() {
     let timeouts = Timeouts { idle: Duration::from_secs(2), pause: Duration::from_secs(20), ..SHORT };
-    let agent = start_with_limits(apply(), 1, Limits { connections: 64, patience: timeouts }).await;
+    let agent = start_with_limits(apply(), 1, Limits { patience: timeouts, ..Limits::new(64) }).await;
     let large: &'static str = "x".repeat(8 << 20).leak();
     agent.app.then([ScriptedResponse::Answer(200, large)]);
     let request = "POST /v1/commands HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx";
@@ -146,7 +155,7 @@ async fn a_stream_that_is_not_read_is_closed_and_frees_its_slot() {
     // All streams must be stalled at the same time, even if a busy machine takes seconds to fill their socket
     // buffers.
     let timeouts = Timeouts { pause: Duration::from_secs(12), ..SHORT };
-    let agent = start_with_limits(apply(), 1, Limits { connections: 64, patience: timeouts }).await;
+    let agent = start_with_limits(apply(), 1, Limits { patience: timeouts, ..Limits::new(64) }).await;
     let url = format!("{}/v1/commands", agent.api);
     for _ in 0..16 {
         send("POST", &url, &[("prefer", "respond-async")], vec![b'x'; 1000 << 10]).await;

@@ -4,6 +4,7 @@ pub(crate) mod client;
 pub(crate) mod scenario;
 pub(crate) mod services;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
@@ -28,7 +29,20 @@ fn the_copies_stay_equal_through_kills_a_restore_a_handover_and_an_export() -> R
     converse(Snapshots::State)
 }
 
+#[test]
+#[ignore = "needs Node: cargo verify"]
+fn standalone_sidecars_are_restarted_in_turn_without_a_broken_turn_or_a_rebuild() -> Result<()> {
+    with_copies(Snapshots::Commands, scenario::restart_sidecars)
+}
+
 fn converse(snapshots: Snapshots) -> Result<()> {
+    with_copies(snapshots, |copies, services| scenario::converse(copies, services, snapshots))
+}
+
+fn with_copies(
+    snapshots: Snapshots,
+    test: impl FnOnce(&dyn Deployment, &Services) -> Result<()>,
+) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let services = Services::start_on_loopback()?;
     let file = directory.path().join("engine.json");
@@ -38,7 +52,7 @@ fn converse(snapshots: Snapshots) -> Result<()> {
     // A copy that reorders commands would delay its clients' tokens.
     let arguments = [&manifest, "--no-reorder", "--start-timeout=90", "--", "env", &variable, "node", AGENT];
     let session = start(directory.path(), &arguments)?;
-    scenario::converse(&Dev { session, directory: directory.path() }, &services, snapshots)
+    test(&Dev { session, directory: directory.path() }, &services)
 }
 
 struct Dev<'a> {
@@ -78,6 +92,27 @@ impl Deployment for Dev<'_> {
 
     fn kill(&self, name: &str) -> Result<()> {
         self.session.agents()?.iter().find(|agent| agent.name == name).context("find the agent")?.kill()
+    }
+
+    fn applications(&self) -> Result<BTreeMap<String, u64>> {
+        let agents = self.session.agents()?.into_iter();
+        agents
+            .map(|agent| Ok((agent.name, agent.application_pid.context("find the application")?.try_into()?)))
+            .collect()
+    }
+
+    fn restart_sidecar(&self, name: &str, meanwhile: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        let sidecar = || -> Result<_> {
+            let agents = self.session.agents()?;
+            Ok(agents
+                .iter()
+                .find(|agent| agent.name == name)
+                .and_then(|agent| Pid::from_raw(agent.sidecar_pid?)))
+        };
+        let old = sidecar()?.context("find the sidecar")?;
+        kill_process(old, Signal::TERM)?;
+        meanwhile()?;
+        until("the new sidecar", || Ok(sidecar()?.filter(|new| *new != old).map(drop)))
     }
 
     fn restore(&self) -> Result<u64> {

@@ -1,6 +1,7 @@
 //! An unmodified assistant streams its model's answers and calls its tool once, through faults on Kafka. A call that
 //! bypasses the sidecar is reported.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -9,6 +10,7 @@ use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::fixtures::agents::{Agent, message_of};
 use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::guides::Backend;
+use decree_e2e::fixtures::namespace::restart_count;
 use decree_e2e::fixtures::{manifests, s3};
 use decree_e2e::parts::Parts;
 use decree_e2e::{Namespace, TestCluster};
@@ -34,6 +36,18 @@ fn the_pods_stay_equal_through_kills_a_restore_of_commands_and_an_export_on_kafk
 #[ignore = "needs a cluster and Node: cargo verify"]
 fn the_pods_stay_equal_through_kills_a_restore_a_handover_and_an_export_on_kafka() -> Result<()> {
     converse(Snapshots::State)
+}
+
+#[test]
+#[ignore = "needs a cluster and Node: cargo verify"]
+fn the_sidecars_containers_restart_without_a_broken_turn_or_a_rebuild_on_kafka() -> Result<()> {
+    with_pods(Snapshots::Commands, Backend::Kafka, scenario::restart_sidecars)
+}
+
+#[test]
+#[ignore = "needs a cluster and Node: cargo verify"]
+fn the_sidecars_containers_restart_without_a_broken_turn_or_a_rebuild_on_raft() -> Result<()> {
+    with_pods(Snapshots::Commands, Backend::Raft, scenario::restart_sidecars)
 }
 
 #[test]
@@ -91,14 +105,22 @@ fn a_direct_call_is_reported_until_its_address_is_accepted() -> Result<()> {
 }
 
 fn converse(snapshots: Snapshots) -> Result<()> {
+    with_pods(snapshots, Backend::Kafka, |pods, services| scenario::converse(pods, services, snapshots))
+}
+
+fn with_pods(
+    snapshots: Snapshots,
+    backend: Backend,
+    test: impl FnOnce(&dyn Deployment, &Services) -> Result<()>,
+) -> Result<()> {
     TestCluster::of_test()?.in_namespace("conversation", |namespace| {
         namespace.start_s3()?;
         let (services, _) = start_services(namespace)?;
         let mut engine = scenario::engine(&services, snapshots);
         engine["spec"]["snapshots"] = s3::snapshots(SNAPSHOT_EVERY);
-        namespace.apply_on(engine, Backend::Kafka)?;
+        namespace.apply_on(engine, backend)?;
         let url = start_agents(namespace, &services)?;
-        scenario::converse(&Pods { namespace, cli: Cli::new(namespace)?, url }, &services, snapshots)
+        test(&Pods { namespace, cli: Cli::new(namespace)?, url }, &services)
     })
 }
 
@@ -170,6 +192,18 @@ impl Deployment for Pods<'_> {
         // Deletion alone would let the sidecar finish its streams.
         self.namespace.kill_container(pod, CONTAINER, "KILL")?;
         self.namespace.kill_pod(pod)
+    }
+
+    fn applications(&self) -> Result<BTreeMap<String, u64>> {
+        let restarts = |pod: &str| restart_count(&self.namespace.get_json("pod", pod)?, "agent");
+        self.agents()?.into_iter().map(|agent| Ok((agent.pod.clone(), restarts(&agent.pod)?))).collect()
+    }
+
+    fn restart_sidecar(&self, pod: &str, meanwhile: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        let before = self.namespace.get_json("pod", pod)?;
+        self.namespace.kill_container(pod, CONTAINER, "TERM")?;
+        meanwhile()?;
+        self.namespace.wait_restarted(&before, CONTAINER, TIMEOUT)
     }
 
     fn restore(&self) -> Result<u64> {

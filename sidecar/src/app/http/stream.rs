@@ -1,5 +1,9 @@
 //! Reads a response of unknown length, which may never end.
+//!
+//! A handler that makes recorded calls is not stopped at the total limit, because a replay would have finished by then.
+//! Its recorded streams are broken instead. It is stopped only once it has made no call for the idle limit.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::future::pending;
 use std::pin::pin;
@@ -35,6 +39,9 @@ pub(crate) trait StreamArbiter: Send + Sync + fmt::Debug {
 
     /// When the command, or with `None` the batch, last waited for a recorded call. That is not silence.
     fn last_wait(&self, position: Option<Position>) -> Option<Instant>;
+
+    /// Breaks the recorded streams of the command in all replicas, for as long as it is polled.
+    async fn break_recorded_streams(&self, position: Position) -> Infallible;
 
     /// Waits for the decision. `None` means that the stream must be read to its end.
     async fn decision(&self, position: Position) -> Option<StreamStop>;
@@ -78,9 +85,11 @@ where
     let mut decision = None::<Option<StreamStop>>;
     let mut started = Instant::now();
     let mut active = Instant::now();
+    let mut breaking: Option<BoxFuture<'_, Infallible>> = None;
+    let mut overtime_end = started;
     let is_stopped = loop {
         let idle_at = active + limits.idle_timeout();
-        let total_at = started + limits.timeout();
+        let total_at = overtime_end.max(started + limits.timeout());
         let deadline = match decision {
             Some(Some(stop))
                 if counter.events > stop.events || counter.events == stop.events && !stop.idle =>
@@ -100,6 +109,7 @@ where
                 decision = Some(found);
                 started = Instant::now();
             }
+            Some(never) = OptionFuture::from(breaking.as_mut()) => match never {},
             // Never completes.
             _ = OptionFuture::from(proposal.as_mut()), if is_proposing => {}
             () = sleep_until(deadline), if !is_proposing => match (decision, position) {
@@ -109,6 +119,13 @@ where
                 (Some(Some(_)), _) => break true,
                 (Some(None), _) | (None, None) => {
                     return Err(Error::Timeout(limits.timeout()));
+                }
+                (None, Some(position))
+                    if let Some(end) = last_wait().map(|wait| wait + limits.idle_timeout())
+                        && end > deadline =>
+                {
+                    breaking.get_or_insert_with(|| arbiter.break_recorded_streams(position));
+                    overtime_end = end;
                 }
                 (None, Some(position)) => {
                     let idle = idle_at <= total_at;

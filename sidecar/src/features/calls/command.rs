@@ -16,7 +16,7 @@ use crate::protocol::calls::message::{
 };
 use crate::protocol::calls::records::{OLD_MAX_COMMAND_BYTES, Responses};
 use crate::protocol::calls::span::CallSpan;
-use crate::protocol::calls::{FailedCall, Recording};
+use crate::protocol::calls::{FailedCall, Recording, retry};
 use crate::protocol::note::CallId;
 use crate::replica::ports::calls::{AttemptCalls, RunningHandler};
 
@@ -43,6 +43,7 @@ pub(crate) enum Error {
 pub(crate) struct CommandCalls {
     pub(super) epoch: Incarnation,
     pub(super) position: Position,
+    pub(crate) log_time: i64,
     pub(super) stored: Option<Responses>,
     pub(super) ended: CancellationToken,
     pub(crate) normalizes: bool,
@@ -70,6 +71,12 @@ struct State {
     /// For how long `pending` was positive in this attempt, up to `changed`.
     waited: Duration,
     missing: Option<(String, Error)>,
+    /// The calls that would repeat the failures of the last attempt.
+    proposed_retry: Vec<CallId>,
+    /// The number of decisions on a retry that this replica has followed.
+    retries: u32,
+    /// The command has ended elsewhere without repeating them, so its failed calls do not explain a rejection.
+    has_final_responses: bool,
     /// A backtest has made a call that is not in the log, so the log says nothing about retries.
     has_live_calls: bool,
     /// Set from the final response until the delivery is dropped.
@@ -104,6 +111,7 @@ impl CommandCalls {
         Self {
             epoch: place.incarnation.clone(),
             position: place.position,
+            log_time: place.log_time,
             stored: stored.cloned(),
             ended: CancellationToken::new(),
             normalizes,
@@ -174,8 +182,8 @@ impl CommandCalls {
     }
 
     /// Prepares for another attempt at the command, which gets the same responses again. If the application has
-    /// responded, a call that ended in a failure is made again instead, or the command could never succeed.
-    pub(crate) fn prepare_retry(&self, has_responded: bool) -> AttemptCalls {
+    /// responded, this proposes to make the failed calls again instead, or the command could never succeed.
+    pub(super) fn end_attempt(&self, has_responded: bool) -> AttemptCalls {
         let mut state = self.state.lock();
         state.started = 0;
         let mut ended = AttemptCalls { waited: std::mem::take(&mut state.waited), ..AttemptCalls::default() };
@@ -183,16 +191,40 @@ impl CommandCalls {
             // A request timeout may have responded for a handler that continues once it has its answer.
             ended.waited = Duration::ZERO;
         }
-        for Occurrences { first, next, failure, .. } in state.occurrences.values_mut() {
+        let State { occurrences, proposed_retry, has_final_responses, .. } = &mut *state;
+        for Occurrences { first, next, failure, .. } in occurrences.values_mut() {
             if let Some(failure) = failure.take()
                 && has_responded
+                && !*has_final_responses
             {
-                *first = *next;
+                proposed_retry.push(failure.retry.clone());
                 ended.failure = Some(failure);
             }
             *next = *first;
         }
         ended
+    }
+
+    pub(super) fn proposed_retry(&self) -> Vec<CallId> {
+        self.state.lock().proposed_retry.clone()
+    }
+
+    /// The ID under which the log decides on that proposal.
+    pub(super) fn retry_decision(&self) -> CallId {
+        retry::decision_id(self.state.lock().retries)
+    }
+
+    /// Makes each of `calls` the first with its hash in later attempts.
+    pub(super) fn begin_retry(&self, calls: Vec<CallId>) {
+        let mut state = self.state.lock();
+        state.proposed_retry.clear();
+        state.retries += 1;
+        state.has_final_responses = calls.is_empty();
+        for CallId { hash, occurrence } in calls {
+            let occurrences = state.occurrences.entry(hash).or_default();
+            occurrences.first = occurrence;
+            occurrences.next = occurrence;
+        }
     }
 
     /// Whether the command is being delivered again because this call failed.

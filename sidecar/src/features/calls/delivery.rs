@@ -1,6 +1,8 @@
 //! The calls' part in the replica's deliveries.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use decree_wire::delivery::Place;
@@ -16,6 +18,9 @@ use crate::protocol::calls::{FailedCall, Recording};
 use crate::replica::ports::calls::{
     AttemptCalls, CallRecords, CallWatch, DeliveryCalls, MissingCall, RecordedCalls, RunningHandler,
 };
+
+const TRIMMED: &str = "the log was trimmed past the responses to a command's recorded calls";
+const INTERRUPTED: &str = "the sidecar stopped while a command could make recorded calls";
 
 #[async_trait]
 impl RecordedCalls for Calls {
@@ -45,6 +50,10 @@ impl RecordedCalls for Calls {
         self.confirm_abort(position, status, has_survived).await
     }
 
+    async fn break_streams(&self, position: Position) -> Infallible {
+        Self::break_streams(self, position).await
+    }
+
     fn records(&self) -> &dyn CallRecords {
         &self.lookahead
     }
@@ -56,6 +65,18 @@ impl RecordedCalls for Calls {
 
 #[async_trait]
 impl DeliveryCalls for RecordedDelivery {
+    async fn prepare_attempt(&self) {
+        self.calls.decide_retry(&self.command).await;
+        if self.calls.is_finishing.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn interrupted(&self) -> &'static str {
+        self.calls.interrupted.cancelled().await;
+        INTERRUPTED
+    }
+
     fn open(&self) {
         self.calls.in_delivery.lock().insert(self.command.position, Arc::clone(&self.command));
     }
@@ -87,12 +108,15 @@ impl DeliveryCalls for RecordedDelivery {
                 self.calls.late.lock().report_unawaited(position);
             }
         }
-        self.command.prepare_retry(has_responded)
+        self.command.end_attempt(has_responded)
     }
 
     fn take_missing(&self) -> Option<MissingCall> {
+        if self.calls.interrupted.is_cancelled() {
+            return Some(MissingCall::Lost(INTERRUPTED));
+        }
         self.command.take_missing().map(|(upstream, error)| match error {
-            Error::Trimmed => MissingCall::Trimmed,
+            Error::Trimmed => MissingCall::Lost(TRIMMED),
             _ => MissingCall::NotRecorded { upstream },
         })
     }
@@ -102,8 +126,9 @@ impl DeliveryCalls for RecordedDelivery {
             return std::future::pending().await;
         }
         let position = self.command.position;
+        let decision = self.command.retry_decision();
         let find = |records: &CommandRecords| {
-            (records.claim(retry).is_some() || records.look_up(retry, self.command.span) != Lookup::Open)
+            (records.claim(retry).is_some() || records.look_up(&decision, self.command.span) != Lookup::Open)
                 .then_some(())
         };
         if self.command.stored.is_none() {

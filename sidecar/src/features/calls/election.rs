@@ -1,7 +1,8 @@
 //! Elects the agent that makes a call, and appends its response.
 //!
 //! The first claim in the log wins, and the winner repeats it for as long as it works. After a silence, the others
-//! claim the call again. [`CommandRecords`] decides when that is a takeover, or breaks a stream.
+//! claim the call again. [`CommandRecords`] decides when that is a takeover, or breaks a stream. After a crash of all agents,
+//! commands are delivered one at a time, so the first also challenges the silent callers of the later ones.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -10,12 +11,13 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use decree_wire::position::Position;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::command::CommandCalls;
 use super::lookahead::{Lookahead, PinnedRecords};
-use super::outbox::{ENTRY_BYTES, Outbox, RENEW_INTERVAL, Registration};
+use super::outbox::{ENTRY_BYTES, ENTRY_CLAIMS, Outbox, RENEW_INTERVAL, Registration};
 use super::precedence::Precedence;
 use super::source::{Progress, UpstreamResponse, UpstreamStream};
 use crate::protocol::calls::message::RecordedResponse;
@@ -80,14 +82,14 @@ impl<'a> Candidate<'a> {
             if claim.as_ref().is_some_and(|claim| claim.caller == *caller) {
                 return;
             }
-            let renewed = claim.map(|claim| claim.renewed);
+            let renewed = claim.as_ref().map(|claim| claim.renewed);
             let changed = |records: &CommandRecords| {
                 (records.claim(id).map(|claim| claim.renewed) != renewed).then_some(())
             };
             tokio::select! {
                 biased;
                 () = self.records.wait_for(changed) => {}
-                never = self.contend(renewed.is_some()) => match never {},
+                never = self.contend(claim.as_ref()) => match never {},
             }
         }
     }
@@ -142,15 +144,46 @@ impl<'a> Candidate<'a> {
         Some(claim)
     }
 
-    async fn contend(&self, is_claimed: bool) -> Infallible {
+    /// Appends `response` without a claim, unless another agent's comes first. Something else must be reading the log.
+    pub(super) async fn propose(&self, response: RecordedResponse) -> Infallible {
+        let CommandCalls { position, is_proposed_by_class, .. } = *self.command;
+        let _ = timeout(SILENCE, self.lookahead.reached_end(position)).await;
+        self.elections.precedence.wait_for_turn(position, is_proposed_by_class).await;
+        self.append_whole(response).await;
+        pending().await
+    }
+
+    async fn contend(&self, claim: Option<&Claim>) -> Infallible {
         let precedence = &self.elections.precedence;
-        if is_claimed {
-            sleep(SILENCE).await;
-        } else {
-            precedence.wait_for_turn(self.command.position, self.command.is_proposed_by_class).await;
+        let mut silent_since = None;
+        match claim {
+            None => precedence.wait_for_turn(self.command.position, self.command.is_proposed_by_class).await,
+            // Its challenger has waited already.
+            Some(Claim { challenged: Some(_), .. }) => {}
+            Some(_) => {
+                silent_since = Some(self.lookahead.with_ledger(|ledger| ledger.next));
+                sleep(SILENCE).await;
+            }
         }
         precedence.defer_if_stopping().await;
-        self.keep_claiming(SILENCE).await
+        let challenging = async {
+            if let Some(since) = silent_since {
+                // A late challenge could take over a call that this candidate will not make.
+                let _ = timeout(RENEW_INTERVAL, self.challenge_later_calls(since)).await;
+            }
+        };
+        tokio::join!(biased; self.keep_claiming(SILENCE), challenging).0
+    }
+
+    async fn challenge_later_calls(&self, since: Position) {
+        if !self.command.batches_notes {
+            return;
+        }
+        let CallNote { position, caller, .. } = &self.claim;
+        let challenges = self.lookahead.with_ledger(|ledger| ledger.challenges(*position, since, caller));
+        for batch in challenges.chunks(ENTRY_CLAIMS) {
+            self.lookahead.append(&self.elections.agent, Content::CallBatch(batch.to_vec())).await;
+        }
     }
 
     async fn keep_claiming(&self, interval: Duration) -> Infallible {

@@ -108,6 +108,10 @@ impl Lookahead {
         let _ = self.end.subscribe().wait_for(|end| *end > Some(command)).await.is_ok();
     }
 
+    pub(super) fn with_ledger<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
+        read(&self.ledger.lock())
+    }
+
     pub(super) fn class(&self) -> &str {
         &self.class
     }

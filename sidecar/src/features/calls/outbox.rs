@@ -26,6 +26,8 @@ pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) const ENTRY_BYTES: usize = 180 << 10;
 /// What an update counts toward that limit, besides its head and data.
 const UPDATE_BYTES: usize = 320;
+/// The claims that fit in an entry.
+pub(super) const ENTRY_CLAIMS: usize = ENTRY_BYTES / UPDATE_BYTES;
 /// The most that is queued of one stream. The rest stays in the stream's own buffer.
 const UNSENT_BYTES: usize = ENTRY_BYTES / 2;
 
@@ -157,7 +159,7 @@ impl Outbox {
 fn plan_renewals(calls: &BTreeMap<String, OwnCall>) -> Vec<CallUpdate> {
     let mut calls: Vec<_> = calls.values().collect();
     calls.sort_by_key(|call| call.renewed);
-    calls.iter().take(ENTRY_BYTES / UPDATE_BYTES).map(|call| call.renewal.clone()).collect()
+    calls.iter().take(ENTRY_CLAIMS).map(|call| call.renewal.clone()).collect()
 }
 
 /// The pieces that fit in an entry, and the length of each one's data. Short ones come first, so that a download does

@@ -64,6 +64,13 @@ impl Fixture {
 }
 
 impl RecordedDelivery {
+    /// Ends an attempt, and prepares the next. Returns the status of a call that has failed.
+    async fn retry(&self, has_responded: bool) -> Option<u16> {
+        let failure = self.end_attempt(has_responded).failure;
+        self.prepare_attempt().await;
+        failure.map(|failure| failure.status)
+    }
+
     async fn attempt<T>(&self, attempt: impl Future<Output = T>) -> T {
         self.open();
         let result = attempt.await;
@@ -101,7 +108,10 @@ async fn an_outage_of_the_log_causes_no_takeover() {
         sleep(Duration::from_secs(2)).await;
         fixture.log.set_unavailable(true);
         sleep(Duration::from_secs(40)).await;
-        assert_eq!(second.attempt(async { second.calls.trouble() }).await.unwrap().reason, "WaitingForCall");
+        assert_eq!(
+            second.attempt(async { second.calls.trouble(false) }).await.unwrap().reason,
+            "WaitingForCall"
+        );
         fixture.log.set_unavailable(false);
     };
     let (a, b, ()) = tokio::join!(fixture.call(&first, "q", 60), fixture.call(&second, "q", 60), outage);
@@ -166,13 +176,37 @@ async fn a_retried_command_repeats_only_the_calls_that_failed() {
             [first, fixture.call(&agent, "b", 0).await.unwrap()]
         };
         assert_eq!(attempt(503).await, ["a 1", "b 2"]);
-        agent.command.prepare_retry(false);
+        agent.retry(false).await;
         assert_eq!(attempt(503).await, ["a 1", "b 2"], "after a delivery in doubt");
-        agent.command.prepare_retry(true);
+        agent.retry(true).await;
         assert_eq!(attempt(200).await, ["a 1", "b 3"]);
-        agent.command.prepare_retry(true);
+        agent.retry(true).await;
         assert_eq!(attempt(200).await, ["a 1", "b 3"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_decision_in_the_log_a_replay_repeats_the_calls_that_the_original_repeated() {
+    let fixture = Fixture::new().await;
+    fixture.status.store(503, Ordering::Relaxed);
+    // Up to 0.7.0, an agent repeated the failures that it had seen, and told no other.
+    let original = fixture.agent(None);
+    for body in ["left", "tool", "tool"] {
+        fixture.call(&original, body, 0).await.unwrap();
+    }
+    fixture.record_outcome().await;
+    let stored = original.calls.lookahead.responses(fixture.position, CallSpan::Response).await.unwrap();
+    let head = fixture.log.head().await;
+    for replay in [fixture.agent(None), fixture.agent(Some(&stored))] {
+        let attempt = async || {
+            let responses = [fixture.call(&replay, "left", 0).await, fixture.call(&replay, "tool", 0).await];
+            (responses.map(Result::unwrap), replay.retry(true).await)
+        };
+        assert_eq!(attempt().await, (["left 1", "tool 2"].map(Bytes::from), Some(503)));
+        assert_eq!(attempt().await, (["left 1", "tool 3"].map(Bytes::from), Some(503)));
+        assert_eq!(attempt().await.1, None, "a further rejection must count");
+    }
+    assert_eq!(fixture.log.head().await, head);
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,9 +252,10 @@ async fn a_failed_call_is_retried_without_backoff_only_once_the_log_has_the_retr
     for is_replay in [false, true] {
         let agent = fixture.agent(None);
         fixture.call(&agent, "q", 0).await.unwrap();
-        let failure = agent.command.prepare_retry(true).failure.unwrap();
+        let failure = agent.end_attempt(true).failure.unwrap();
         assert_eq!((failure.upstream.as_str(), failure.status), ("llm", 503));
         assert_eq!(timeout(Duration::from_secs(30), agent.retried(&failure)).await.is_ok(), is_replay);
+        agent.prepare_attempt().await;
         assert_eq!(fixture.call(&agent, "q", 0).await, Ok("q 2".into()));
     }
 }
@@ -229,14 +264,14 @@ async fn a_failed_call_is_retried_without_backoff_only_once_the_log_has_the_retr
 async fn finished_calls_explain_a_slow_response_and_a_pending_one_does_not() {
     let fixture = Fixture::new().await;
     let agent = fixture.agent(None);
-    let unexplained =
-        || agent.command.prepare_retry(true).unexplained(Duration::from_millis(30_500)).as_secs();
+    let unexplained = || agent.end_attempt(true).unexplained(Duration::from_millis(30_500)).as_secs();
     fixture.call(&agent, "slow", 20).await.unwrap();
     assert_eq!(unexplained(), 10);
 
     fixture.status.store(504, Ordering::Relaxed);
     fixture.call(&agent, "failing", 20).await.unwrap();
     assert_eq!(unexplained(), 0);
+    agent.prepare_attempt().await;
 
     fixture.call(&agent, "failing", 20).await.unwrap();
     let mut repeated = pin!(fixture.call(&agent, "failing", 20));
@@ -319,6 +354,19 @@ async fn overlapping_commands_need_marks_and_have_their_own_waits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_report_of_a_slow_call_says_whether_other_keys_wait_and_clears() {
+    let fixture = Fixture::new().await;
+    let agent = keyed_agent(&fixture, &[fixture.position]).remove(0);
+    agent.open();
+    let mut call = pin!(fixture.call(&agent, "q", 20));
+    timeout(Duration::from_secs(10), &mut call).await.unwrap_err();
+    assert!(agent.calls.trouble(false).unwrap().message.contains("with its key wait"));
+    assert!(agent.calls.trouble(true).unwrap().message.contains("with other keys"));
+    call.await.unwrap();
+    assert_eq!(agent.calls.trouble(true), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_trim_fails_only_the_calls_of_the_commands_before_it() {
     let fixture = Fixture::new().await;
     let positions = append_commands(&fixture, 3).await;
@@ -342,7 +390,7 @@ async fn every_agent_follows_the_renewals_of_a_call_but_not_those_of_a_retry_in_
         for agent in &agents {
             let age = agent.calls.renewals.last(fixture.position).unwrap().elapsed().as_secs();
             assert!(expected_age.contains(&age), "{age} s");
-            agent.command.prepare_retry(true);
+            agent.retry(true).await;
         }
     }
 }

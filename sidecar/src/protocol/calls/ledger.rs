@@ -76,6 +76,12 @@ impl Ledger {
         self.commands.get(&command)
     }
 
+    /// The [challenges](CommandRecords::challenges) for the calls of all commands after `command`.
+    pub(crate) fn challenges(&self, command: Position, since: Position, challenger: &str) -> Vec<CallUpdate> {
+        let later = self.commands.range(command.next()..);
+        later.flat_map(|(position, records)| records.challenges(*position, since, challenger)).collect()
+    }
+
     /// The first unread entry that can concern a pinned command.
     pub(crate) fn first_needed(&self) -> Position {
         let oldest = self

@@ -8,6 +8,7 @@ use mime::{MULTIPART, Mime};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::error_event::ends_with_error;
 use super::stream::{StreamEnd, StreamHead, Unit};
 use crate::protocol::note::CallId;
 use crate::util::buffer::{Buffer, BufferPool};
@@ -118,10 +119,18 @@ impl RecordedResponse {
 
     /// The status to report if the call has failed, and the same request may succeed later.
     pub(crate) fn failure_status(&self) -> Option<u16> {
-        if self.end().is_failure() {
-            return Some(502);
+        match self.status {
+            408 | 429 | 500.. => Some(self.status),
+            200..300 if self.end().is_failure() || self.has_error_event() => Some(502),
+            _ => None,
         }
-        matches!(self.status, 408 | 429 | 500..).then_some(self.status)
+    }
+
+    fn has_error_event(&self) -> bool {
+        let content_type = self.headers.iter().find(|(name, _)| name == "content-type");
+        let declared = content_type.and_then(|(_, value)| Unit::of_content_type(str::from_utf8(value).ok()?));
+        let unit = self.stream.map(|stream| stream.unit).or(declared);
+        self.end() == StreamEnd::Complete && unit.is_some_and(|unit| ends_with_error(unit, &self.body))
     }
 
     pub(crate) fn encode(&self, buffers: &BufferPool) -> Bytes {

@@ -22,7 +22,7 @@ use decree_wire::position::Position;
 use super::message::{MAX_RESPONSE_BYTES, encode_stream};
 use super::span::CallSpan;
 use super::stream::{StreamEnd, StreamHead};
-use crate::protocol::note::{CallId, CallNote, CallUpdate, ResponsePart, StreamPiece, StreamStop};
+use crate::protocol::note::{CallId, CallNote, CallUpdate, LastPiece, ResponsePart, StreamPiece, StreamStop};
 use crate::util::buffer::{Buffer, BufferPool};
 
 /// Limit on the encoded responses of one command. They must fit in a snapshot's record, beside the largest command.
@@ -53,7 +53,7 @@ pub(crate) struct Claim {
     /// The position of the caller's last claim or piece.
     pub(crate) renewed: Position,
     /// The log time of the first claim by anyone else since then.
-    challenged: Option<i64>,
+    pub(crate) challenged: Option<i64>,
 }
 
 /// A streamed response whose end is not in the log.
@@ -85,6 +85,8 @@ pub(crate) struct CommandRecords {
     /// Where its response is stopped, or `Some(None)` once an agent has read it to its end.
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
+    /// Its calls were claimed with this span.
+    span: CallSpan,
     /// The number of parts and their data, for each incomplete response and its caller.
     parts: BTreeMap<(CallId, String), (u32, Buffer)>,
     streams: BTreeMap<CallId, OpenStream>,
@@ -129,6 +131,28 @@ impl CommandRecords {
         self.claims.keys()
     }
 
+    /// A challenge by `challenger` to each open call whose caller has not been heard from since the position `since`.
+    pub(crate) fn challenges(&self, command: Position, since: Position, challenger: &str) -> Vec<CallUpdate> {
+        let is_silent = |(id, claim): &(&CallId, &Claim)| {
+            claim.renewed < since && claim.challenged.is_none() && !self.responses.contains_key(id)
+        };
+        let open = self.claims.iter().filter(|_| !self.is_closed(self.span));
+        open.filter(is_silent).map(|(id, _)| self.update(command, id, challenger)).collect()
+    }
+
+    /// A last piece that breaks one of the open streams. Any agent may append it in the name of the stream's caller.
+    pub(crate) fn stream_break(&self, command: Position) -> Option<CallUpdate> {
+        let (id, stream) = self.streams.first_key_value()?;
+        let last = Some(LastPiece { complete: false, stored: MAX_RESPONSE_BYTES });
+        let piece = Some(StreamPiece { head: None, offset: 0, data: String::new(), last });
+        Some(CallUpdate { piece, ..self.update(command, id, &stream.caller) })
+    }
+
+    fn update(&self, position: Position, id: &CallId, caller: &str) -> CallUpdate {
+        let handler = self.span == CallSpan::Handler;
+        CallUpdate { position, id: id.clone(), caller: caller.into(), handler, piece: None, part: None }
+    }
+
     /// The status of the aborted response that is the command's outcome, or `Some(None)` once an agent has finished the
     /// command without one.
     pub(crate) fn aborted_status(&self) -> Option<Option<u16>> {
@@ -154,6 +178,7 @@ impl CommandRecords {
         buffers: &BufferPool,
     ) {
         self.last_call_note = Some(entry.position);
+        self.span = span;
         match part {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
             Some(part) => self.add_part(id, caller, part, OLD_MAX_COMMAND_BYTES, buffers),
@@ -165,6 +190,7 @@ impl CommandRecords {
         let CallUpdate { id, caller, handler, piece, part, .. } = update;
         let span = if handler { CallSpan::Handler } else { CallSpan::Response };
         self.last_call_note = Some(entry.position);
+        self.span = span;
         match (piece, part) {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
             (Some(piece), _) => self.add_piece(id, caller, piece, entry.position, buffers),

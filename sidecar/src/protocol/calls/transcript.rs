@@ -6,6 +6,7 @@ use decree_wire::position::Position;
 
 use super::ledger::Ledger;
 use super::records::Lookup;
+use super::retry;
 use super::span::CallSpan;
 use crate::protocol::note::{CallId, Content, Note};
 use crate::util::buffer::BufferPool;
@@ -50,6 +51,7 @@ impl Transcript {
         if let Some(Content::Call(note) | Content::KeyedCall(note) | Content::HandlerCall(note)) =
             Note::read(&entry.body, &self.class).map(|note| note.content)
             && note.position == self.command
+            && !retry::is_decision(&note.id)
             && self.calls.iter().all(|call| call.id != note.id)
         {
             self.calls.push(LoggedCall { id: note.id, started: entry.log_time, response: None });

@@ -15,7 +15,7 @@
 //! - At a quiet point, nothing is in flight and no later command has started. These entries need one: a command without
 //!   a key, settings, the start of the class's own snapshot, and a handover's `Begin`. New settings can change how keys
 //!   are derived, so old and new keys never overlap.
-//! - Running ahead is bounded. If outcomes add 32 MiB to a full queue, or the space for large bodies is short, only the
+//! - Running ahead is bounded. If outcomes in memory add 32 MiB to a full queue, or the space for large bodies is short, only the
 //!   oldest command may start.
 //! - A class with keys cannot hand over before a blocked command, because later commands may have been acknowledged.
 //!
@@ -189,7 +189,7 @@ impl Core {
                     None if first.is_delivered() || self.overlap.scheduled == 0 => break,
                     None => None,
                 };
-            self.overlap.bytes -= result.as_ref().map_or(0, Outcome::size);
+            self.overlap.bytes -= result.as_ref().map_or(0, Outcome::size_in_memory);
             self.finish_first(result.map(ApplyResult::Applied), false);
         }
         Ok(())

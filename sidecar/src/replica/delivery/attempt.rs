@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use decree_wire::key::Key;
 use decree_wire::position::Position;
+use futures::future::OptionFuture;
 use tokio::time::Instant;
 
 use super::lane::Lane;
@@ -109,8 +110,13 @@ impl Lane {
             calls.open();
         }
         let label = self.guard(command, instance);
-        let (mut response, is_rejected_batch) =
-            self.await_response(command.position(), command.key, self.send(command.delivery)).await;
+        let (mut response, is_rejected_batch) = tokio::select! {
+            biased;
+            Some(why) = OptionFuture::from(command.calls.as_ref().map(|calls| calls.interrupted())) => {
+                return Err(self.lose_state(why));
+            }
+            sent = self.await_response(command.position(), command.key, self.send(command.delivery)) => sent,
+        };
         let may_call_later = command.has_handler_calls() && command.slot.is_some();
         if let Some(calls) = &command.calls
             && !may_call_later
@@ -184,10 +190,7 @@ impl Lane {
     /// Reports a call that got no recorded response.
     fn check_calls(&self, command: &PendingCommand<'_>) -> Result<(), Halt> {
         match command.calls.as_ref().and_then(|calls| calls.take_missing()) {
-            Some(MissingCall::Trimmed) => {
-                self.report.clear_in_flight();
-                return Err(self.report.invalidate_state(diagnosis::CALL_TRIMMED));
-            }
+            Some(MissingCall::Lost(why)) => return Err(self.lose_state(why)),
             Some(MissingCall::NotRecorded { upstream }) => {
                 let request = diagnosis::describe(command.delivery.command);
                 self.report.call_not_recorded(command.position(), &request, &upstream);
@@ -195,6 +198,12 @@ impl Lane {
             None => {}
         }
         Ok(())
+    }
+
+    fn lose_state(&self, why: &str) -> Halt {
+        self.report.set_working(false);
+        self.report.clear_in_flight();
+        self.report.invalidate_state(why)
     }
 
     /// Whether a 401 may be caused by a credential rotation.

@@ -82,7 +82,7 @@ impl Accounting for Rejections {
         Ok(command.intent(1, instance))
     }
 
-    fn state_lost(&mut self, _halt: Halt) -> Ended {
+    fn state_lost(&mut self, _intent: &DeliveryIntent, _halt: Halt) -> Ended {
         Ended::InDoubt { is_idempotent: false }
     }
 

@@ -89,7 +89,8 @@ impl Lanes<'_> {
     }
 
     pub(crate) fn close(&mut self, open: OpenLane, entry: &Decided, ended: &Ended) {
-        if matches!(ended, Ended::InDoubt { .. }) {
+        if let Ended::InDoubt { is_idempotent } = ended {
+            self.pool.unrepeatable += usize::from(open.is_idempotent && !is_idempotent);
             return;
         }
         if matches!(ended, Ended::Returned(_)) {
@@ -121,6 +122,7 @@ impl Lanes<'_> {
         } else {
             self.pool.idle.clear();
             self.serial.connection.instance = None;
+            self.serial.state.journal.begin_delivery(&intent)?;
             self.failures.count_in_doubt(&intent, u32::MAX)?;
             self.serial.report.status.lock().recorded.begun = Some(intent.pending());
         }

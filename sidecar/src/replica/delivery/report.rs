@@ -42,6 +42,10 @@ impl Reporter {
         Halt::StateUnknown
     }
 
+    pub(crate) fn set_overlap_blocked(&self, is_blocked: bool) {
+        self.status.lock().is_overlap_blocked = is_blocked;
+    }
+
     /// Records when the first attempt at a command began, or that the last is over.
     pub(crate) fn set_delivering(&self, since: Option<Instant>) {
         self.status.lock().since = since;

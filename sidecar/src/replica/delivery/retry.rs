@@ -44,8 +44,8 @@ pub(super) trait Accounting {
         instance: InstanceId,
     ) -> Result<DeliveryIntent, Self::Exit>;
 
-    /// The attempt has left the application in a state from which it must be rebuilt.
-    fn state_lost(&mut self, halt: Halt) -> Self::Exit;
+    /// The attempt has left the application in a state from which it must be rebuilt. That is not the command's fault.
+    fn state_lost(&mut self, intent: &DeliveryIntent, halt: Halt) -> Self::Exit;
 
     /// The application may have processed the attempt.
     fn in_doubt(&mut self, intent: &DeliveryIntent, has_responded: bool) -> Result<(), Self::Exit>;
@@ -90,6 +90,9 @@ impl Lane {
         let mut backoff = Backoff::default();
         let mut upstream_failures = 0;
         loop {
+            if let Some(calls) = &command.calls {
+                stop.run_until_cancelled(calls.prepare_attempt()).await.ok_or(Halt::Stopped)?;
+            }
             // The limit can move before this command while it is retried.
             if !command.is_from_snapshot() && self.admission.limit().is_some_and(|limit| position >= limit) {
                 return Err(Halt::Handover.into());
@@ -106,7 +109,7 @@ impl Lane {
             let intent = accounting.begin(command, instance)?;
             let sent = self.start_working();
             let attempt = self.attempt(command, &intent.instance, sent).await;
-            let attempt = attempt.map_err(|halt| accounting.state_lost(halt))?;
+            let attempt = attempt.map_err(|halt| accounting.state_lost(&intent, halt))?;
             match command.policy.decide(self.mode, attempt) {
                 Decision::Finish(outcome) => return Ok(outcome),
                 Decision::InDoubt(response, took) => {

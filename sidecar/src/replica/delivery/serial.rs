@@ -68,8 +68,13 @@ impl Accounting for Serial<'_> {
         Ok(intent)
     }
 
-    fn state_lost(&mut self, halt: Halt) -> Halt {
-        halt
+    /// The next sidecar process must neither count this attempt nor repeat it.
+    fn state_lost(&mut self, intent: &DeliveryIntent, halt: Halt) -> Halt {
+        let attempt = self.failures.attempts.at(intent.position);
+        let lost = DeliveryIntent { attempt, idempotent: false, ..intent.clone() };
+        // Before its first outcome, nothing else names the instance.
+        self.report.status.lock().recorded.begun = Some(lost.pending());
+        self.state.journal.begin_delivery(&lost).map_or_else(Halt::from, |()| halt)
     }
 
     /// Only an idempotent command may be repeated.

@@ -1,5 +1,6 @@
 //! What the class has recorded about a command: its calls to upstreams, and how its own response ends.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,9 @@ pub(crate) trait RecordedCalls: Send + Sync + fmt::Debug {
         has_survived: &(dyn Fn() -> bool + Sync),
     ) -> bool;
 
+    /// Breaks the recorded streams of the command at `position` in the log, including those that begin later.
+    async fn break_streams(&self, position: Position) -> Infallible;
+
     /// The records, through the reader that deliveries share.
     fn records(&self) -> &dyn CallRecords;
 
@@ -46,6 +50,12 @@ pub(crate) trait RecordedCalls: Send + Sync + fmt::Debug {
 /// The calls of one command, over all its attempts. Dropping it ends their waits.
 #[async_trait]
 pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
+    /// Waits until the log says which calls the next attempt repeats. Never completes once the sidecar is stopping.
+    async fn prepare_attempt(&self);
+
+    /// Completes with a reason when the sidecar cuts the calls.
+    async fn interrupted(&self) -> &'static str;
+
     /// Attributes the application's calls to this command, until [`Self::close`].
     fn open(&self);
 
@@ -118,8 +128,8 @@ pub(crate) struct AttemptCalls {
 /// Why a call got no recorded response.
 #[derive(Debug)]
 pub(crate) enum MissingCall {
-    /// Its record was in a part of the log that is gone.
-    Trimmed,
+    /// For this reason, the application has seen a failure that the log does not have. It must be rebuilt.
+    Lost(&'static str),
     /// The command made no such call when it was first applied.
     NotRecorded { upstream: String },
 }

@@ -5,6 +5,7 @@
 //! command in delivery, so it is found with a second reader.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +82,10 @@ impl StreamArbiter for Streams {
 
     fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
         self.calls.last_wait(position)
+    }
+
+    async fn break_recorded_streams(&self, position: Position) -> Infallible {
+        self.calls.break_streams(position).await
     }
 
     async fn decision(&self, position: Position) -> Option<StreamStop> {

@@ -15,7 +15,6 @@ use super::closing::Closing;
 use super::handlers::{self, ANY_KEY};
 use crate::hook::table::{Record, Slot, Table};
 use crate::protocol::note::EndedHandlers;
-use crate::replica::diagnosis;
 use crate::replica::ports::calls::{DeliveryCalls, MissingCall, RunningHandler};
 
 mod failed;
@@ -180,8 +179,8 @@ impl Lingering {
             calls.close();
             calls.end_attempt(true);
             match calls.take_missing() {
-                Some(MissingCall::Trimmed) => {
-                    self.lost = Some(diagnosis::CALL_TRIMMED.into());
+                Some(MissingCall::Lost(why)) => {
+                    self.lost = Some(why.into());
                     continue;
                 }
                 Some(MissingCall::NotRecorded { upstream }) => {

@@ -26,6 +26,8 @@ pub(crate) struct DeliveryStatus {
     pub(crate) in_flight: Option<RangeInclusive<Position>>,
     /// The commands that are delivered side by side, until they are recorded or returned.
     pub(crate) lanes: BTreeMap<Position, LaneStatus>,
+    /// An entry waits for those commands, although it has none of their keys.
+    pub(crate) is_overlap_blocked: bool,
     /// The position of the snapshot that is being restored.
     pub(crate) restoring: Option<Position>,
     pub(crate) retries: u64,

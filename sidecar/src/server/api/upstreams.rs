@@ -50,7 +50,7 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
             || state.agent.engine().is_some_and(|engine| engine.replica.log().requires_call_mark(name))
     };
     match calls.zip(command) {
-        Some((calls, command)) => record::call(calls.clone(), command, destination, request).await,
+        Some((calls, command)) => Ok(record::call(calls.clone(), command, destination, request).await),
         None if mark.is_none() && requires_mark(&destination.name) => Err(not_marked(&destination.name)),
         None => destination.send(request).await.map_err(|error| destination.problem(&error)),
     }

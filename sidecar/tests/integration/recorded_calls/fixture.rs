@@ -1,6 +1,6 @@
 //! A class whose application calls a model at the path in each command, and stores the answer. The query `reject` or
-//! `abort` says what it does with its own response if the call fails. With an origin and a space before the path, it
-//! makes the call as a hook routes it.
+//! `abort` says what it does with its own response if the call fails. With `stream`, it begins that response before
+//! the call. With an origin and a space before the path, it makes the call as a hook routes it.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -38,6 +38,7 @@ pub(super) fn large_event() -> String {
     format!("data: {}\n\n", "x".repeat(1024))
 }
 
+const ERROR_EVENT: &str = "event: error\ndata: overloaded\n\n";
 const EVENT_STREAM: [(&str, &str); 1] = [("content-type", "text/event-stream")];
 
 #[derive(Default)]
@@ -76,6 +77,13 @@ fn events(model: Arc<Model>) -> Response {
     (EVENT_STREAM, Body::from_stream(stream::iter([Ok(start)]).chain(rest))).into_response()
 }
 
+/// Sends an error event, and ends a while later.
+fn error_event() -> Response {
+    let events = stream::iter([format!("{}{ERROR_EVENT}", EVENTS[0])]);
+    let end = stream::once(tokio::time::sleep(Duration::from_millis(300))).map(|()| String::new());
+    (EVENT_STREAM, Body::from_stream(events.chain(end).map(Ok::<_, std::io::Error>))).into_response()
+}
+
 /// Sends many events, and breaks off once they are written.
 fn broken_events() -> Response {
     let events = stream::repeat_with(|| Ok(large_event())).take(LARGE_EVENTS);
@@ -96,7 +104,11 @@ fn read_stream(api: SocketAddr, agent: usize, path: &str, received: &Mutex<Strin
     }
     let mut buffer = vec![0; 64 << 10];
     while let Ok(length @ 1..) = connection.read(&mut buffer) {
-        received.lock().push_str(str::from_utf8(&buffer[..length]).unwrap());
+        let text = str::from_utf8(&buffer[..length]).unwrap();
+        received.lock().push_str(text);
+        if text.contains(ERROR_EVENT) {
+            return (502, text.to_owned());
+        }
     }
     let response = received.lock().clone();
     (if response.ends_with("\r\n0\r\n\r\n") { 200 } else { 502 }, response)
@@ -117,6 +129,7 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
         "/stalled" => Body::from_stream(start().chain(stream::pending())).into_response(),
         "/broken" => broken(random(36)),
         "/events" => events(model),
+        "/events/error" => error_event(),
         "/events/broken" => broken_events(),
         "/failing" => (StatusCode::INTERNAL_SERVER_ERROR, random(36)).into_response(),
         _ => {
@@ -184,8 +197,19 @@ impl App {
                     (response.status, response.header("location").unwrap_or(&response.body).to_owned())
                 }
             });
-            let (status, body) = calling.await.unwrap();
-            let answer = format!("{status} {body:.100} {:x}", Sha256::digest(&body));
+            let answering = async {
+                let (status, body) = calling.await.unwrap();
+                (status, format!("{status} {body:.100} {:x}", Sha256::digest(&body)))
+            };
+            if on_failure.as_deref() == Some("stream") {
+                let stored = Arc::clone(&stored);
+                let end = stream::once(answering).map(move |(_, answer)| {
+                    stored.lock().push(answer.clone());
+                    Ok::<_, std::io::Error>(answer)
+                });
+                return Body::from_stream(stream::iter([Ok("\n".into())]).chain(end)).into_response();
+            }
+            let (status, answer) = answering.await;
             let on_failure = if status == 200 { None } else { on_failure.as_deref() };
             if on_failure == Some("reject") {
                 return StatusCode::SERVICE_UNAVAILABLE.into_response();
@@ -239,7 +263,7 @@ impl Class {
         Self::new(agents, 8, true).running()
     }
 
-    fn new(agents: usize, max_attempts: u32, streams: bool) -> Self {
+    pub(super) fn new(agents: usize, max_attempts: u32, streams: bool) -> Self {
         let runtime = Runtime::new().unwrap();
         let model = Arc::<Model>::default();
         let address = runtime.block_on(web::serve(Router::new().fallback(respond).with_state(model.clone())));
@@ -271,7 +295,7 @@ impl Class {
         class
     }
 
-    fn running(self) -> Self {
+    pub(super) fn running(self) -> Self {
         self.members.extend("upstreamHeaders", json!({"llm": "headers.json"}));
         Self { members: self.members.running(), ..self }
     }

@@ -17,7 +17,7 @@ fn until_all_received(class: &Class, body: &str) {
 }
 
 /// Starts a command whose stream pauses after its first event. Returns the agent that makes the call.
-fn hold_stream(class: &Class, path: &str) -> usize {
+pub(super) fn hold_stream(class: &Class, path: &str) -> usize {
     class.model.is_holding.store(true, SeqCst);
     class.members.all[0].commit("held", path);
     until_all_received(class, &chunks(&EVENTS[..1]));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Client;
@@ -35,6 +36,10 @@ pub(crate) trait Deployment {
     fn states(&self) -> Result<Vec<Value>>;
     /// Kills an agent's sidecar and application, without a chance to finish anything.
     fn kill(&self, agent: &str) -> Result<()>;
+    /// Each agent's name, and a number that changes when its application restarts.
+    fn applications(&self) -> Result<BTreeMap<String, u64>>;
+    /// Sends SIGTERM to an agent's sidecar alone, runs `meanwhile`, and waits until a new sidecar has started.
+    fn restart_sidecar(&self, agent: &str, meanwhile: &mut dyn FnMut() -> Result<()>) -> Result<()>;
     /// Takes a snapshot, and waits until a copy has been rebuilt from it. Returns the position that the copy restored.
     fn restore(&self) -> Result<u64>;
     /// Releases a new revision, and waits until it has begun to take over.
@@ -89,6 +94,25 @@ pub(crate) fn converse(deployment: &dyn Deployment, services: &Services, snapsho
     scenario.complete_turn("ann", "last")?;
     scenario.ensure_equal().context("at the end")?;
     scenario.open_export().context("the export")
+}
+
+/// Restarts each sidecar during a turn. No turn may break, and no application may need a rebuild.
+pub(crate) fn restart_sidecars(deployment: &dyn Deployment, services: &Services) -> Result<()> {
+    let mut scenario = Scenario { deployment, services, turns: BTreeMap::new(), last_command: 0 };
+    let applications = deployment.applications()?;
+    for (agent, question) in applications.keys().zip(["held-first", "held-second", "held-third"]) {
+        let mut held = Some(scenario.begin_turn(question)?);
+        deployment.restart_sidecar(agent, &mut || {
+            // An idle sidecar would have closed its listeners by then.
+            std::thread::sleep(Duration::from_secs(4));
+            scenario.finish_turn(held.take().context("find the turn")?)
+        })?;
+        scenario.ensure_equal().with_context(|| format!("after the restart of {agent}"))?;
+        scenario.complete_turn("bob", &format!("after-{agent}"))?;
+    }
+    let later = deployment.applications()?;
+    ensure!(later == applications, "the applications were {applications:?}, and are now {later:?}");
+    scenario.ensure_equal()
 }
 
 struct Scenario<'a> {

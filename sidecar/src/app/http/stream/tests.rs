@@ -22,6 +22,10 @@ impl StreamArbiter for Arbiter {
         self.1.map(|end| end.min(Instant::now()))
     }
 
+    async fn break_recorded_streams(&self, _: Position) -> Infallible {
+        pending().await
+    }
+
     async fn decision(&self, _: Position) -> Option<StreamStop> {
         self.0.subscribe().wait_for(Option::is_some).await.unwrap().flatten()
     }
@@ -64,6 +68,15 @@ async fn comments_do_not_keep_a_stream_open_and_a_replay_does_not_wait_again() {
 async fn a_stream_is_not_idle_while_its_command_waits_for_a_recorded_call() {
     let arbiter = Arbiter(watch::Sender::default(), Some(Instant::now() + Duration::from_secs(300)));
     assert_eq!(read_chunks(&arbiter, std::iter::repeat(": ping\n\n")).await, (Ok(Some(0)), 420));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_total_limit_stops_a_handler_only_once_it_has_made_no_call_for_the_idle_limit() {
+    let calls_until =
+        |seconds| Arbiter(watch::Sender::default(), Some(Instant::now() + Duration::from_secs(seconds)));
+    let ticks = || std::iter::repeat("data: 1\n\n");
+    assert_eq!(read_chunks(&calls_until(905), ticks().take(100)).await, (Ok(None), 1000));
+    assert_eq!(read_chunks(&calls_until(905), ticks()).await, (Ok(Some(103)), 1030));
 }
 
 #[tokio::test(start_paused = true)]

@@ -220,11 +220,56 @@ async fn a_lost_caller_breaks_its_stream_after_the_same_line_everywhere_and_the_
     assert_eq!(read().await, (lines(0, 3, false), lines(0, 3, false)));
     assert_eq!(class.upstream_calls(), 1);
     for agent in [&second, &third] {
-        assert_eq!(agent.end_attempt(true).failure.unwrap().status, 502);
+        assert_eq!(agent.retry(true).await, Some(502));
     }
     assert_eq!(read().await, (lines(1, 2, true), lines(1, 2, true)));
     class.end_handlers(command).await;
     class.assert_replays(command, &lines(0, 3, false)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_streams_of_lost_callers_are_challenged_together_although_their_commands_run_in_turn() {
+    let class = Class::new();
+    let lost = class.agent();
+    let commands = join_all((0..64).map(|_| class.command())).await;
+    let deliveries: Vec<_> = commands.iter().map(|command| begin(&lost, *command)).collect();
+    let reading = join_all(deliveries.iter().map(|delivery| class.read(delivery, model(10, 1000))));
+    timeout(Duration::from_millis(1500), reading).await.unwrap_err();
+
+    let restarted = class.agent();
+    let started = Instant::now();
+    for command in commands {
+        let received = class.read(&begin(&restarted, command), Model::default()).await;
+        assert!(received.lines.len() == 1 && !received.is_complete, "{received:?}");
+    }
+    assert_eq!((started.elapsed().as_secs(), class.upstream_calls()), (6, 64));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_breaks_after_the_application_has_left_it_is_repeated_in_no_replay() {
+    let class = Class::new();
+    let command = class.command().await;
+    let tool = async |delivery: &RecordedDelivery, status| {
+        let upstream = async |_| RecordedResponse::whole(status, Vec::new(), Bytes::new());
+        let request = RequestHash::of("llm", "POST", "/tool", b"");
+        Box::pin(delivery.calls.call(&delivery.command, request, None, upstream)).await.unwrap().status
+    };
+    let live = begin(&class.agent(), command);
+    let attempts = async {
+        assert_eq!((tool(&live, 500).await, live.retry(true).await), (500, Some(500)));
+        assert_eq!(tool(&live, 200).await, 200);
+    };
+    let (received, ()) =
+        tokio::join!(biased; class.read(&live, Model { breaks: true, ..model(2, 5000) }), attempts);
+
+    // The command is not closed yet, so this agent could still make a call.
+    let replay = begin(&class.agent(), command);
+    for status in [500, 200] {
+        assert_eq!(class.read(&replay, Model::default()).await, received);
+        assert_eq!(tool(&replay, 0).await, status);
+        replay.retry(status == 500).await;
+    }
+    assert_eq!(class.upstream_calls(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -260,7 +305,7 @@ async fn an_upstream_that_breaks_off_leaves_whole_lines_or_else_an_ordinary_fail
     let class = Class::new();
     let delivery = begin(&class.agent(), class.command().await);
     assert_eq!(class.read(&delivery, Model { breaks: true, ..model(2, 10) }).await, lines(0, 2, false));
-    assert_eq!(delivery.end_attempt(true).failure.unwrap().status, 502);
+    assert_eq!(delivery.retry(true).await, Some(502));
     let response = class.call(&delivery, Model { breaks: true, ..model(0, 10) }, None).await.unwrap();
     assert_eq!((response.status, response.stream), (504, None));
 }

@@ -130,9 +130,9 @@ impl Driver<'_> {
             self.pipeline.dispatcher.lanes().end_intent()?;
         } else {
             // A slow command is not lag, for as long as it delays only its own key.
-            self.pipeline
-                .checkpointer
-                .set_log_time(self.core.oldest_waiting().map_or(i64::MAX, Decided::append_time));
+            let waiting = self.core.oldest_waiting();
+            self.pipeline.checkpointer.set_log_time(waiting.map_or(i64::MAX, Decided::append_time));
+            self.pipeline.dispatcher.report.set_overlap_blocked(waiting.is_some());
             if may_start && performed.is_ok() {
                 self.check_head()?;
             }

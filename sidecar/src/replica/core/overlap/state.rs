@@ -14,7 +14,8 @@ use crate::replica::core::run::Conditions;
 use crate::replica::core::step::Action;
 use crate::replica::schema::EarlyResult;
 
-/// How far delivery may run ahead of the oldest unfinished command: in entries, and in their bytes and their outcomes'.
+/// How far delivery may run ahead of the oldest unfinished command: in entries, and in the memory that they and their
+/// outcomes take.
 pub(super) const MAX_ENTRIES: usize = 16_384;
 pub(super) const MAX_BYTES: u64 = 32 << 20;
 /// What each [extra command](crate::scale) adds to those. The log grows faster with more commands in flight.
@@ -128,7 +129,7 @@ impl Overlap {
     }
 
     pub(super) fn add_result(&mut self, result: EarlyResult) {
-        self.bytes += result.outcome.size();
+        self.bytes += result.outcome.size_in_memory();
         self.furthest = self.furthest.max(result.entry.position);
         self.finished.insert(result.entry.position, result);
     }

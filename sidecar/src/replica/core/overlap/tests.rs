@@ -15,6 +15,7 @@ use crate::log::StoredEntry;
 use crate::replica::core::identity::IdentityKey;
 use crate::replica::core::tests::{barrier, command, decider_at, entry, outcome, settings_entry};
 use crate::replica::schema::{Attempts, Chain, FailedBatch};
+use crate::util::buffer::BufferPool;
 
 const KEY: &str = "partitionkey";
 
@@ -396,6 +397,23 @@ fn delivery_runs_ahead_by_a_bounded_number_of_entries_and_bytes() {
     assert_eq!(fixture.step(), ["early [3]"]);
     assert!(!fixture.core.has_capacity());
     assert_eq!(fixture.finish(1).step(), ["record [1]", "start [2]"], "the oldest command still runs");
+}
+
+#[test]
+fn outcomes_on_disk_do_not_fill_the_queue_behind_a_slow_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let pool = BufferPool::with_spool(folder.path(), None);
+    let mut fixture = Fixture::new(4, commands("abcd"));
+    assert_eq!(fixture.step(), ["start [1, 2, 3, 4]"]);
+    for position in 2..=4 {
+        let mut body = pool.buffer();
+        body.push(&vec![0; MAX_BYTES as usize / 2]);
+        let large = Outcome { body: body.freeze(), ..outcome(200) };
+        fixture.core.finished(fixture.running.remove(&position).unwrap(), large);
+    }
+    assert!(fixture.core.has_capacity());
+    assert_eq!(fixture.finish(1).step().last().unwrap(), "record [1, 2, 3, 4]");
+    assert_eq!(fixture.core.overlap.bytes, 0);
 }
 
 #[test]

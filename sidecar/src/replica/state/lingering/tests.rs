@@ -30,6 +30,12 @@ impl CallWatch for Mutex<CallActivity> {
 
 #[async_trait]
 impl DeliveryCalls for WaitingCalls {
+    async fn prepare_attempt(&self) {}
+
+    async fn interrupted(&self) -> &'static str {
+        std::future::pending().await
+    }
+
     fn open(&self) {}
 
     fn close(&self) {}

@@ -1,7 +1,7 @@
 //! Answers a command's call from the log, and reads the upstream's response if this agent makes the call.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::BoxError;
 use axum::body::{Body, to_bytes};
@@ -41,6 +41,21 @@ const CONFIGURATION_TIMEOUT: Duration = Duration::from_secs(180);
 const CONFIGURATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn call(
+    calls: Arc<Calls>,
+    command: Arc<CommandCalls>,
+    destination: Destination,
+    request: Request,
+) -> Response {
+    let time = UNIX_EPOCH + Duration::from_millis(command.log_time.unsigned_abs());
+    let mut response = resolve(calls, command, destination, request).await.into_response();
+    // The server would add the real time, which differs between replicas.
+    if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(time)) {
+        response.headers_mut().entry(header::DATE).or_insert(date);
+    }
+    response
+}
+
+async fn resolve(
     calls: Arc<Calls>,
     command: Arc<CommandCalls>,
     destination: Destination,

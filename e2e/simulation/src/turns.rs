@@ -1,0 +1,174 @@
+//! An application whose effect depends on every line and every error that its calls get.
+//!
+//! A turn asks a model for a plan, and then calls a tool and a ledger in parallel. Depending on the command, it leaves the
+//! plan after its first line, and accepts or rejects a failure. Calls fail with a status, a broken connection or an error
+//! event, exceed a time limit, or are cut by a sidecar that stops.
+//!
+//! **Every application that accepts a command has got the same from its calls, live or in a replay. A call that an
+//! application has seen succeed never reaches the upstream again.**
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use decree_sidecar::simulation::{CallError, RecordedUpstreams, StreamBody};
+use decree_wire::position::Position;
+use tokio::time::sleep;
+
+use crate::process::Process;
+use crate::scenario::{ClassId, UPSTREAM};
+use crate::world::World;
+use crate::{streams, upstream};
+
+const ERROR_EVENT: &str = "{\"error\": \"overloaded\"}\n";
+/// The probability of each kind of failure.
+const FAILURE_RATE: f64 = 0.08;
+
+/// A command's class and position, and the rules that word its requests.
+pub(crate) type TurnId = (ClassId, Position, u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Turns {
+    /// What the first application that accepted a command had got.
+    effects: BTreeMap<TurnId, Vec<Reply>>,
+    succeeded: BTreeSet<(TurnId, String)>,
+}
+
+/// What an application has got from one call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Reply {
+    lines: Vec<Bytes>,
+    /// Whether the stream was complete. `None` if the application has left it.
+    end: Option<Result<bool, CallError>>,
+}
+
+impl Reply {
+    fn has_error_event(&self) -> bool {
+        self.lines.last().is_some_and(|line| line == ERROR_EVENT)
+    }
+
+    fn has_succeeded(&self) -> bool {
+        self.end == Some(Ok(true)) && !self.has_error_event()
+    }
+
+    /// The sidecar had no record for it.
+    fn missing(&self) -> Option<&CallError> {
+        let error = self.end.as_ref()?.as_ref().err()?;
+        matches!(error, CallError::Trimmed | CallError::Other(_)).then_some(error)
+    }
+}
+
+pub(crate) fn is_turn(world: &World, position: Position) -> bool {
+    world.scenario.has_streams && position.0 % 5 == 2
+}
+
+/// One attempt at a command.
+pub(crate) struct Turn<'a> {
+    pub(crate) process: &'a Arc<Process>,
+    pub(crate) upstreams: &'a RecordedUpstreams,
+    pub(crate) id: TurnId,
+}
+
+impl Turn<'_> {
+    /// Returns what the calls have got, or `None` if the application rejects the attempt.
+    pub(crate) async fn run(&self) -> Option<Vec<Reply>> {
+        let time_limit = async {
+            if !self.process.world.lock().injects(0.03) {
+                return std::future::pending().await;
+            }
+            sleep(Duration::from_millis(50)).await;
+            self.process.world.lock().count("turns that exceed their time limit");
+            self.upstreams.break_streams(self.id.1).await
+        };
+        let replies = tokio::select! {
+            biased;
+            replies = self.make_calls() => replies,
+            never = time_limit => match never {},
+        };
+        if replies.is_none() {
+            self.process.world.lock().count("turns rejected after a failed call");
+        }
+        replies
+    }
+
+    async fn make_calls(&self) -> Option<Vec<Reply>> {
+        let variant = self.id.1.0 / 5 % 3;
+        let leaves_plan = variant == 0;
+        let needs_whole_plan = variant == 1;
+        let plan = self.call("plan".into(), leaves_plan).await;
+        if plan.missing().is_some() {
+            return Some(vec![plan]);
+        }
+        let step = plan.lines.first().filter(|_| !needs_whole_plan || plan.has_succeeded())?;
+        let (tool, ledger) = tokio::join!(biased; self.call(format!("tool {step:?}"), false), self.call("ledger".into(), false));
+        (tool.has_succeeded() || tool.missing().is_some()).then(|| vec![plan, tool, ledger])
+    }
+
+    async fn call(&self, request: String, leaves_early: bool) -> Reply {
+        let (class, position, rules) = self.id;
+        let prompt = format!("{request} {rules}");
+        let key = (self.id, request);
+        let upstream = respond(Arc::clone(self.process), key.clone());
+        let mut reply = Reply { lines: Vec::new(), end: None };
+        match self.upstreams.open(position, UPSTREAM, prompt.into(), upstream).await {
+            Ok(mut stream) => {
+                while let Some(line) = stream.next_line().await {
+                    reply.lines.push(line);
+                    if leaves_early {
+                        self.process.world.lock().count("streams left early");
+                        return reply;
+                    }
+                    // As the clients of models do.
+                    if reply.has_error_event() {
+                        self.process.world.lock().count("error events");
+                        return reply;
+                    }
+                }
+                reply.end = Some(stream.end().await);
+            }
+            Err(error) => reply.end = Some(Err(error)),
+        }
+        let mut world = self.process.world.lock();
+        if reply.has_succeeded() {
+            world.turns.succeeded.insert(key);
+        } else if let Some(error) = reply.missing()
+            && !upstream::may_lack_record(&mut world, class, position, error)
+        {
+            world.fail(&format!("call {key:?} got {error:?}"));
+        }
+        reply
+    }
+}
+
+/// The upstream's side of a call. Each response begins with a line of its own.
+async fn respond(process: Arc<Process>, call: (TurnId, String)) -> Result<Box<dyn StreamBody>, u16> {
+    let mut world = process.world.lock();
+    if world.turns.succeeded.contains(&call) {
+        world.fail(&format!("call {call:?} reached the upstream after it had succeeded"));
+    }
+    if world.injects(2.0 * FAILURE_RATE) {
+        return Err(503);
+    }
+    // The plan often outlasts the other calls.
+    let length = world.rng.usize(..if call.1 == "plan" { 20 } else { 2 });
+    let mut text = format!("{}\n{}", world.rng.u32(..), "token\n".repeat(length));
+    let breaks = world.injects(FAILURE_RATE);
+    if !breaks && world.injects(FAILURE_RATE) {
+        text.push_str(ERROR_EVENT);
+    }
+    Ok(streams::send(&process, text, breaks))
+}
+
+/// Call it when an application has applied the command.
+pub(crate) fn check_effect(world: &mut World, id: TurnId, replies: Vec<Reply>) {
+    if replies.iter().any(|reply| reply.missing().is_some()) {
+        return;
+    }
+    world.count("turns applied");
+    let first = world.turns.effects.entry(id).or_insert_with(|| replies.clone());
+    if *first != replies {
+        let message = format!("turn {id:?} was applied with {replies:?}, and earlier with {first:?}");
+        world.fail(&message);
+    }
+}
