@@ -7,41 +7,21 @@
 //! **Every application that accepts a command has got the same from its calls, live or in a replay. A call that an
 //! application has seen succeed never reaches the upstream again.**
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use decree_sidecar::simulation::{CallError, RecordedUpstreams, StreamBody};
 use decree_wire::position::Position;
 use tokio::time::sleep;
 
 use crate::process::Process;
-use crate::scenario::{ClassId, UPSTREAM};
-use crate::world::World;
+use crate::scenario::UPSTREAM;
+use crate::world::{Reply, TurnId, World};
 use crate::{streams, upstream};
 
 const ERROR_EVENT: &str = "{\"error\": \"overloaded\"}\n";
 /// The probability of each kind of failure.
 const FAILURE_RATE: f64 = 0.08;
-
-/// A command's class and position, and the rules that word its requests.
-pub(crate) type TurnId = (ClassId, Position, u64);
-
-#[derive(Debug, Default)]
-pub(crate) struct Turns {
-    /// What the first application that accepted a command had got.
-    effects: BTreeMap<TurnId, Vec<Reply>>,
-    succeeded: BTreeSet<(TurnId, String)>,
-}
-
-/// What an application has got from one call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reply {
-    lines: Vec<Bytes>,
-    /// Whether the stream was complete. `None` if the application has left it.
-    end: Option<Result<bool, CallError>>,
-}
 
 impl Reply {
     fn has_error_event(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use decree_sidecar::log::memory::MemoryLog;
-use decree_sidecar::simulation::{self, StoredSnapshot};
+use decree_sidecar::simulation::{self, CallError, StoredSnapshot};
 use decree_wire::position::Position;
 use fastrand::Rng;
 use parking_lot::Mutex;
@@ -21,7 +21,6 @@ use crate::scenario::{
     SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
-use crate::turns::Turns;
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -54,6 +53,25 @@ pub(crate) struct StreamRecord {
     pub(crate) breaks: bool,
     /// How many lines the first application got, and whether they ended without an error.
     pub(crate) received: Option<(usize, bool)>,
+}
+
+/// A command's class and position, and the rules that word its requests.
+pub(crate) type TurnId = (ClassId, Position, u64);
+
+/// What the [turns](crate::turns) of a run have got.
+#[derive(Debug, Default)]
+pub(crate) struct Turns {
+    /// What the first application that accepted a command had got.
+    pub(crate) effects: BTreeMap<TurnId, Vec<Reply>>,
+    pub(crate) succeeded: BTreeSet<(TurnId, String)>,
+}
+
+/// What an application has got from one call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Reply {
+    pub(crate) lines: Vec<Bytes>,
+    /// Whether the stream was complete. `None` if the application has left it.
+    pub(crate) end: Option<Result<bool, CallError>>,
 }
 
 /// A `Begin` note, which may have been void.

@@ -69,7 +69,16 @@ fn watch_namespaces_moves_every_namespaced_permission_into_roles() -> Result<()>
     };
     let kept = cluster_rules(&limited);
     let resources: Vec<_> = kept.iter().flat_map(|rule| items(&rule["resources"])).map(text).collect();
-    assert_eq!(resources, ["tokenreviews", "namespaces", "mutatingwebhookconfigurations"]);
+    let cluster_scoped = [
+        "tokenreviews",
+        "namespaces",
+        "ciliumclusterwidenetworkpolicies",
+        "globalnetworkpolicies",
+        "clusternetworkpolicies",
+        "baselineadminnetworkpolicies",
+        "mutatingwebhookconfigurations",
+    ];
+    assert_eq!(resources, cluster_scoped);
     let moved: Value = cluster_rules(&default).into_iter().filter(|rule| !kept.contains(rule)).collect();
     for namespace in ["shop", "bank"] {
         let role =
