@@ -90,6 +90,56 @@
 //! `url`, or `decree dev` or `decree replay` has replaced that URL. It does not rewrite the response's `Location`, and
 //! leaves a redirect to the application unless that leads to the origin of an upstream.
 //!
+//! # Recording by default
+//!
+//! From [`GENERATOR_8`], every delivery has `decree-hook-routes`, even without a prefix. After the prefixes come rules
+//! about addresses: `-HOST:PORT` and `-HOST:*` leave an address direct, and `+HOST:PORT` does not. The first rule that matches
+//! wins. An IPv6 host has brackets. `localhost`, `127.0.0.0/8`, `::1`, `0.0.0.0` and `::` count as one host.
+//!
+//! The first of these rows decides about a command's traffic:
+//!
+//! | Traffic | The hook |
+//! | --- | --- |
+//! | For `ADDRESS` or the own class, over UDP or a Unix socket, or on a connection that the process has accepted | Treats it as generator 7 does |
+//! | An HTTP request under a prefix | Routes it to that upstream |
+//! | From a telemetry exporter, or for an address that a rule leaves direct | Leaves it alone, and reports nothing |
+//! | Any other HTTP request that it can route | Routes it to the upstream `_`, with its whole raw path and query |
+//! | Anything else over TCP, including `CONNECT` and `Upgrade` | [Refuses it](#refused-calls) |
+//!
+//! The sidecar decides which calls for `_` it passes on without a record, such as those for credentials. It follows no
+//! redirect of a routed call, so the client does, and the hook routes the next request too.
+//!
+//! Each call to an upstream, routed or not, has these further headers:
+//!
+//! | Header | Value |
+//! | --- | --- |
+//! | `decree-task` | Up to 64 visible ASCII characters that name the calling task, thread or job. They are equal in every replica, and use up no entropy. |
+//! | `decree-timeout` | The client's time limits in milliseconds, if any, such as `head=5000, pause=5000, total=60000`: for the response's head, for each pause in its body, and for the whole call. The hook turns off the client's own. |
+//! | `decree-proxy` | On a routed call, `http://[USER:PASSWORD@]HOST:PORT` of the proxy that the client would have used, if any |
+//! | `decree-detached` | `1` if the command's `LABEL` is `-` |
+//!
+//! If the response has `decree-error: timeout MESSAGE` or `decree-error: connect MESSAGE`, the hook discards it. In its
+//! place, and in the same order of results, it raises the client's usual error for a read timeout or a failed connection.
+//!
+//! A command's threads, tasks and timers lose its clock and entropy after the grace period, but keep its position and routes
+//! for ever. The sidecar can therefore refuse their late calls. A worker that takes another request's work takes its mark.
+//!
+//! Before its first routed `https` call, a process writes the certificates that its runtime's settings make it trust to
+//! `status/trust.pem`, in one step and with mode 0644. The sidecar trusts them for routed calls, besides the system's.
+//!
+//! # Refused calls
+//!
+//! The hook refuses a command's attempt to open a connection, and its writes to any connection that the process has opened,
+//! before a byte is sent. For a database driver, a Unix socket counts as `localhost` and the driver's port. After the handler
+//! of a command whose `LABEL` is `-` has responded, the hook only [reports](#direct-calls) them. Otherwise it:
+//!
+//! 1. Writes `POSITION` and a newline to the existing file `blocked` in its directory, at the offset 24 * (`POSITION` mod 4096). The sidecar then takes
+//!    any response to the command as final.
+//! 2. Reports a direct call with the scheme `refused`.
+//! 3. Raises the library's usual error for a failed connection, with this text: `Decree refused this command's connection to
+//!    HOST:PORT, because every replica would repeat it. The command's earlier changes and calls stand. Send the effect from a
+//!    subscription, or add the address to allowDirect if repeating it is harmless.`
+//!
 //! # Streamed calls
 //!
 //! From [`GENERATOR_7`], a hook adds `decree-accept-stream: 1` to a command's call if it makes that client's reads
@@ -103,12 +153,14 @@
 //! | --- | --- | --- |
 //! | `text/event-stream` | `events` | A blank line: LF LF, or LF CR LF |
 //! | `application/x-ndjson`, `application/jsonl` and the like | `lines` | LF |
+//! | `application/vnd.amazon.eventstream`, from [`GENERATOR_8`] | `frames` | The length in its first four bytes, which is big-endian, includes them, and counts as at least 16 |
 //!
 //! Bytes that are left at the end are one last unit. If the stream broke, the sidecar sends every committed byte, and then
 //! closes the connection without the last chunk. The hook gives the application every unit before the error.
 //!
 //! When a response has `decree-stream`, the hook makes each read return exactly one unit. Where it orders results, each
-//! read takes its own ticket, including the one that sees the end or the error.
+//! read takes its own ticket, including the one that sees the end or the error. From [`GENERATOR_8`], the exception is a
+//! response with `decree-quiet: 1`. That is a GET's stream which may stay silent, so its reads hold back no other result.
 //!
 //! # Direct calls
 //!
@@ -159,8 +211,10 @@ pub(crate) const GENERATOR_5: u32 = 5;
 pub(crate) const GENERATOR_6: u32 = 6;
 /// A job in a Python child process draws its random numbers from its command's entropy. Calls can be routed and streamed.
 pub const GENERATOR_7: u32 = 7;
+/// Every HTTP call of a command is recorded, and other protocols are refused.
+pub const GENERATOR_8: u32 = 8;
 /// The generator of a new log at the newest protocol level.
-pub const DEFAULT_GENERATOR: u32 = GENERATOR_7;
+pub const DEFAULT_GENERATOR: u32 = GENERATOR_8;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
 /// The application's environment variable with the addresses that lead to its own class, such as its Service's.
@@ -203,6 +257,8 @@ pub enum Capability {
     Routes,
     /// Reads of a streamed response are repeatable.
     StreamedCalls,
+    /// The hook routes every HTTP call, and refuses other protocols. Only one replica's calls have effects.
+    AllCalls,
 }
 
 impl Capability {
@@ -215,6 +271,7 @@ impl Capability {
             Self::SignatureNonces | Self::Handlers => GENERATOR_5,
             Self::HandlerCalls => GENERATOR_6,
             Self::ChildSeeds | Self::Routes | Self::StreamedCalls => GENERATOR_7,
+            Self::AllCalls => GENERATOR_8,
         }
     }
 
@@ -244,6 +301,7 @@ pub(crate) fn is_valid_generator(generator: u32, level: u32) -> bool {
         GENERATOR_5 => LogCapability::Generator5.is_in(level),
         GENERATOR_6 => LogCapability::Generator6.is_in(level),
         GENERATOR_7 => LogCapability::Generator7.is_in(level),
+        GENERATOR_8 => LogCapability::Generator8.is_in(level),
         _ => false,
     }
 }

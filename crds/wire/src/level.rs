@@ -68,6 +68,8 @@ pub enum LogCapability {
     Callers,
     /// Settings can have a [seed](crate::settings::Settings::startup_seed) for the values of start-up.
     StartupSeed,
+    /// Settings can name generator 8, and the addresses that its commands reach directly.
+    Generator8,
 }
 
 impl LogCapability {
@@ -87,7 +89,7 @@ impl LogCapability {
             Self::ConfirmedResyncs | Self::RefusalChecks | Self::Generator5 => 20,
             Self::Pacing | Self::UnhashedIndexes | Self::DefaultQueue | Self::Generator6 => 21,
             Self::BatchedCallNotes | Self::UnhashedComments | Self::Generator7 => 22,
-            Self::Callers | Self::StartupSeed => 23,
+            Self::Callers | Self::StartupSeed | Self::Generator8 => 23,
         }
     }
 
