@@ -151,6 +151,10 @@ pub struct DecisionEngineSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub upstreams: Vec<Upstream>,
+    /// Stores the new part of each prompt in the log, up to 4 KiB, so that `decree explain` can show what a model was
+    /// asked. Default: true. See docs/how-to/upstreams.md#what-is-recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_prompts: Option<bool>,
     /// Exports a trace of each command with OpenTelemetry. These fields override the variables in
     /// `sidecar.env`. See docs/how-to/monitor.md#trace-commands.
     #[serde(skip_serializing_if = "Option::is_none")]

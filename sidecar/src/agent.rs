@@ -330,7 +330,7 @@ impl Agent {
         if let Some(member) = self.member() {
             member.add_troubles(&mut troubles);
         }
-        troubles.extend(direct_calls::trouble(&self.direct_calls()));
+        troubles.extend(direct_calls::troubles(self.direct_calls()));
         troubles
     }
 

@@ -145,6 +145,11 @@ pub struct Locations {
 }
 
 impl Locations {
+    /// The ports of the sidecar's listeners, and that of the application.
+    pub(crate) fn ports(&self, app_port: Option<u16>) -> Vec<u16> {
+        [self.api, self.health, self.replicate].iter().map(SocketAddr::port).chain(app_port).collect()
+    }
+
     /// The size limit of the state directory in bytes, if it has one besides its disk's capacity.
     pub(crate) fn effective_state_limit(&self) -> Option<u64> {
         // The kubelet reports 0 if it does not account for ephemeral storage.

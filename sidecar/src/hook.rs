@@ -4,10 +4,12 @@
 //! entropy during a request, and only the runtime knows which request a thread or task is serving. Source files also
 //! work on any image and CPU. `sidecar/build.rs` embeds them from `sidecar/hooks/`.
 
+pub(crate) mod blocked;
 pub(crate) mod direct_calls;
 mod java;
 mod status_files;
 pub(crate) mod table;
+pub(crate) mod trust;
 pub(crate) mod warnings;
 
 use std::fs::{self, Permissions};
@@ -28,6 +30,8 @@ const TOKEN: &str = "token";
 const WORKER: &str = "worker.json";
 /// See [`table`].
 const HANDLERS: &str = "handlers";
+/// See [`blocked`].
+const BLOCKED: &str = "blocked";
 /// The addresses of this agent's proxy.
 const ADDRESSES: &str = "addresses";
 /// The hook reports here that it was loaded, whichever user the application runs as.
@@ -75,7 +79,10 @@ pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
     if !directory.join(HANDLERS).try_exists()? {
         replace_file(&directory.join(HANDLERS), &vec![0; table::FILE_BYTES])?;
     }
-    fs::set_permissions(directory.join(HANDLERS), Permissions::from_mode(0o666))?;
+    blocked::clear(&directory.join(BLOCKED))?;
+    for table in [HANDLERS, BLOCKED] {
+        fs::set_permissions(directory.join(table), Permissions::from_mode(0o666))?;
+    }
     if !directory.join(TOKEN).try_exists()? {
         let mut token = [0; 32];
         getrandom::getrandom(&mut token).map_err(|error| io::Error::other(error.to_string()))?;
@@ -176,6 +183,10 @@ impl Installed {
 
     pub(crate) fn table_file(&self) -> PathBuf {
         self.directory.join(HANDLERS)
+    }
+
+    pub(crate) fn blocked_file(&self) -> PathBuf {
+        self.directory.join(BLOCKED)
     }
 
     pub(crate) fn status_directory(&self) -> PathBuf {

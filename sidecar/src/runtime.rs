@@ -217,8 +217,8 @@ pub fn wait_for_volume(volume: &Path, pod_uid: &str) {
 
 fn watch_direct_calls(agent: &Agent, locations: &Locations) {
     let Some(hook) = Installed::find(&locations.run) else { return };
-    let listeners = [locations.api, locations.health, locations.replicate];
-    let ports = listeners.iter().map(|address| address.port()).chain(agent.pod().app_port).collect();
+    agent.features().upstreams.follow_hook(hook.status_directory());
+    let ports = locations.ports(agent.pod().app_port);
     agent
         .features()
         .direct_calls

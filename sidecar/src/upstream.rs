@@ -1,11 +1,14 @@
 //! Calls from the application to named upstreams, each behind a circuit breaker, and the POSTs of subscriptions.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
 use decree_wire::document::Document;
+use decree_wire::document::features::Upstream as Settings;
+use decree_wire::hook::ANY_UPSTREAM;
 use http::{HeaderMap, Request, Response, Uri};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
@@ -21,27 +24,62 @@ mod breaker;
 mod client;
 mod error;
 mod guard;
+mod limits;
 mod pool;
+mod routed;
 #[cfg(not(decree_quickstart))]
 mod sigv4;
 #[cfg(decree_quickstart)]
 mod without_sigv4;
 
 use breaker::State;
+pub(crate) use client::CallOptions;
 use client::{Config, Upstream};
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
+pub(crate) use limits::ClientTimeouts;
+use routed::RoutedClients;
 #[cfg(decree_quickstart)]
 use without_sigv4 as sigv4;
 
-/// The configured upstreams by name, each with the headers to add to its calls.
+/// Limit on a whole recorded call, unless its upstream's timeout is longer. A stream that never ends would stop the class.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
 #[derive(Debug, Default)]
-pub(crate) struct Upstreams(RwLock<BTreeMap<String, (Arc<Upstream>, HeaderMap)>>);
+pub(crate) struct Upstreams {
+    /// By name, each with the headers to add to its calls.
+    configured: RwLock<BTreeMap<String, (Arc<Upstream>, HeaderMap)>>,
+    /// Has the settings of [`ANY_UPSTREAM`].
+    any: OnceLock<Arc<Upstream>>,
+    routed: RoutedClients,
+}
 
 impl Upstreams {
+    /// Lets routed calls trust the certificates that the hook leaves in its status `directory`.
+    pub(crate) fn follow_hook(&self, directory: PathBuf) {
+        self.routed.directory.get_or_init(|| directory);
+    }
+
+    fn any(&self) -> Arc<Upstream> {
+        let any = self.any.get_or_init(|| {
+            let settings = Settings {
+                name: ANY_UPSTREAM.into(),
+                // Each call has its own URL, and one with `https` has another client.
+                url: "http://any".into(),
+                timeout_ms: CALL_TIMEOUT.as_secs() * 1000,
+                breaker: Default::default(),
+                tls: None,
+            };
+            let config =
+                Config { settings, tls: Default::default(), egress: Default::default(), access_key: None };
+            Arc::new(Upstream::new(config, Scale::default()))
+        });
+        Arc::clone(any)
+    }
+
     /// Replaces the set of upstreams. An unchanged upstream keeps its breaker and its connections.
     pub(crate) fn configure(&self, document: &Document, credentials: &FeatureCredentials, scale: &Scale) {
-        let mut current = self.0.write();
+        let mut current = self.configured.write();
         let next = document.features.upstreams.iter().map(|settings| {
             let name = &settings.name;
             let config = Config {
@@ -56,16 +94,20 @@ impl Upstreams {
             (name.clone(), (upstream, credentials.upstream_headers.get(name).cloned().unwrap_or_default()))
         });
         *current = next.collect();
+        self.routed.clear();
     }
 
     /// The URL of `target` in upstream `name`. `target` is empty or starts with `/` or `?`.
     pub(crate) fn url(&self, name: &str, target: &str) -> Result<Uri, Error> {
-        client::resolve(&self.0.read().get(name).ok_or(Error::Unknown)?.0.config.settings.url, target)
+        client::resolve(
+            &self.configured.read().get(name).ok_or(Error::Unknown)?.0.config.settings.url,
+            target,
+        )
     }
 
     /// The name and base URL of each upstream.
     pub(crate) fn base_urls(&self) -> Vec<(String, Url)> {
-        let all = self.0.read();
+        let all = self.configured.read();
         all.iter()
             .filter_map(|(name, (upstream, _))| {
                 Some((name.clone(), upstream.config.settings.url.parse().ok()?))
@@ -79,14 +121,22 @@ impl Upstreams {
         name: &str,
         url: Uri,
         mut request: Request<Body>,
+        options: &CallOptions,
     ) -> Result<Response<Body>, Error> {
-        let upstream = self.add_headers(name, request.headers_mut())?;
-        upstream.send(url, request).await
+        let upstream = match name {
+            ANY_UPSTREAM => self.any(),
+            _ => self.add_headers(name, request.headers_mut())?,
+        };
+        let client = match options.is_routed && url.scheme_str() == Some("https") {
+            true => self.routed.client(&upstream, &url, options.proxy.clone())?,
+            false => upstream.client()?,
+        };
+        upstream.send(client, url, request, options).await
     }
 
     /// Adds the configured headers of upstream `name`, and returns that upstream.
     pub(crate) fn add_headers(&self, name: &str, headers: &mut HeaderMap) -> Result<Arc<Upstream>, Error> {
-        let (upstream, configured) = self.0.read().get(name).cloned().ok_or(Error::Unknown)?;
+        let (upstream, configured) = self.configured.read().get(name).cloned().ok_or(Error::Unknown)?;
         // They replace the placeholder key that a client library insists on.
         headers.extend(configured);
         Ok(upstream)
@@ -94,14 +144,14 @@ impl Upstreams {
 
     /// The time limit of upstream `name`, if it is configured.
     pub(crate) fn timeout(&self, name: &str) -> Option<Duration> {
-        self.0
+        self.configured
             .read()
             .get(name)
             .map(|(upstream, _)| Duration::from_millis(upstream.config.settings.timeout_ms))
     }
 
     pub(crate) fn status(&self) -> Vec<UpstreamStatus> {
-        let all = self.0.read();
+        let all = self.configured.read();
         all.values().map(|(upstream, _)| upstream.guard.status()).collect()
     }
 

@@ -35,7 +35,9 @@ pub struct Azure {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gcs {
     /// Name of an existing bucket, without `gs://` or a path.
-    #[schemars(length(min = 1, max = 222), pattern(r"^[a-z0-9][-._a-z0-9]*$"))]
+    #[schemars(length(min = 1, max = 222))]
+    #[x_kube(validation = Rule::new("self.matches('^[a-z0-9][-._a-z0-9]*$')")
+        .message("gcs.bucket must be a bucket's name, such as shop-snapshots, without gs:// or a path"))]
     pub bucket: String,
     /// URL of the XML API. Default: `https://storage.googleapis.com`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -12,13 +12,13 @@ use super::receive::ReceiveRule;
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
-    /// The rules that derive a command's values: 2, 4, 5, 6 or 7. From 4 on, values do not depend on one-time work,
+    /// The rules that derive a command's values: 2, or 4 to 8. From 8 on, every call is recorded. From 4 on, values do not depend on one-time work,
     /// short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
     /// Changes are recorded in the log and apply from that position. Default: the newest that the log's protocol level
     /// has. A class keeps its generator if that is below 5, or if the engine has `decree.dev/max-protocol-level`. See
     /// docs/how-to/upgrade.md#generators.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 2, max = 7))]
+    #[schemars(range(min = 2, max = 8))]
     pub generator: Option<i32>,
     /// From generator 5, later commands and snapshots wait for a handler that goes on after its response. These rules,
     /// at most 16, select the requests for which nothing waits. Their handlers must not change the state after they
@@ -26,14 +26,11 @@ pub struct Deterministic {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub detached: Vec<ReceiveRule>,
-    /// Up to 32 addresses, as `HOST:PORT`, that commands may call directly without the warning `DirectCall`. Every replica
-    /// and every replay makes such a call, so list only those that change nothing, such as a credential endpoint. See
-    /// docs/how-to/direct-calls.md.
+    /// Up to 32 addresses, as `HOST:PORT`, that commands reach directly, in any protocol. Every replica and every replay
+    /// repeats such a call, so list only those that change nothing. Changes are recorded in the log and apply from that
+    /// position. See docs/how-to/direct-calls.md.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(
-        length(max = 32),
-        inner(length(max = 261), pattern(r"^([-_.a-zA-Z0-9]+|\[[:.a-fA-F0-9]+\]):[0-9]{1,5}$"))
-    )]
+    #[schemars(length(max = 32), inner(length(max = 261)))]
     pub allow_direct: Vec<String>,
     /// The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
     /// in the container's `env` takes precedence.

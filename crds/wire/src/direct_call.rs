@@ -7,57 +7,19 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::heartbeat::reason;
+use crate::hook::hosts;
 use crate::shown::{truncate, with_wildcards};
 
 const TCP: &str = "tcp";
+/// The scheme of a connection that the hook has refused.
+const REFUSED: &str = "refused";
 const MAX_HOST: usize = 253;
-/// Hosts that serve credentials, or models and packages that a process keeps. `*` stands for any text.
-const CACHED_HOSTS: &[&str] = &[
-    // The metadata services of clouds
-    "169.254.169.254",
-    "169.254.170.2",
-    "169.254.170.23",
-    "100.100.100.200",
-    "fd00:ec2::*",
-    "metadata",
-    "metadata.google.internal",
-    // Token services
-    "auth.*",
-    "login.*",
-    "oauth.*",
-    "oauth2.*",
-    "oidc.*",
-    "sso.*",
-    "sts.*",
-    "sts-fips.*",
-    "portal.sso.*",
-    "accounts.google.com",
-    "iamcredentials.googleapis.com",
-    "iam.cloud.ibm.com",
-    "*.amazoncognito.com",
-    // Models and their tokenizers
-    "huggingface.co",
-    "cdn-lfs*.huggingface.co",
-    "cdn-lfs*.hf.co",
-    "*.xethub.hf.co",
-    "chroma-onnx-models.s3.amazonaws.com",
-    "download.pytorch.org",
-    "mlrepo.djl.ai",
-    "openaipublic.blob.core.windows.net",
-    "tiktoken.pages.dev",
-    // Packages
-    "files.pythonhosted.org",
-    "pypi.org",
-    "registry.npmjs.org",
-    "repo.maven.apache.org",
-    "repo1.maven.org",
-];
-
 /// An address that commands call directly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DirectCall {
-    /// `http` or `https`, or `tcp` for a connection that no covered HTTP client made.
+    /// `http` or `https`, `tcp` for a connection that no covered HTTP client made, or `refused`.
     pub scheme: String,
     /// The name that the application gave, in lower case. An IPv6 address has no brackets.
     pub host: String,
@@ -71,11 +33,18 @@ pub struct DirectCall {
     /// That upstream's `matchUrl`, if it is in effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub match_url: Option<String>,
+    /// It is a GET that only a new process made, so the log has no response to it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cold: bool,
 }
 
 /// What decides the advice about a direct call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind<'a> {
+    /// The hook has refused the connection, so nothing was sent.
+    Refused,
+    /// See [`DirectCall::is_cold`].
+    Cold,
     /// The host serves credentials or downloads. Each process needs its own at its own time, so they are never recorded.
     Cached,
     /// The hook routes calls to this address, but not this one.
@@ -98,7 +67,7 @@ impl DirectCall {
     /// becomes part of a command line.
     pub fn parse(line: &str) -> Option<Self> {
         let mut fields = line.trim().splitn(4, ' ');
-        let scheme = fields.next().filter(|scheme| ["http", "https", TCP].contains(scheme))?;
+        let scheme = fields.next().filter(|scheme| ["http", "https", TCP, REFUSED].contains(scheme))?;
         let host = unbracketed(fields.next()?).to_ascii_lowercase();
         let port = fields.next()?.parse().ok().filter(|port| *port != 0)?;
         let is_name = (1..=MAX_HOST).contains(&host.len())
@@ -109,7 +78,7 @@ impl DirectCall {
         }
         let route = fields.next()?.split('?').next()?.replace(char::is_control, " ");
         let route = truncate(&with_wildcards(&route));
-        Some(Self { scheme: scheme.into(), host, port, route, upstream: None, match_url: None })
+        Some(Self { scheme: scheme.into(), host, port, route, ..Self::default() })
     }
 
     /// `HOST:PORT`, as in `allowDirect`.
@@ -144,22 +113,41 @@ impl DirectCall {
     pub fn is_accepted_by(&self, address: &str) -> bool {
         let Some((host, port)) = address.rsplit_once(':') else { return false };
         let Ok(port) = port.parse() else { return false };
-        self.names(host, port) || self.port == port && self.is_loopback() && is_loopback(unbracketed(host))
+        self.names(host, port) || self.port == port && self.is_loopback() && is_loopback(host)
     }
 
     /// Classifies the call.
     pub fn kind(&self) -> Kind<'_> {
-        let host = self.host.trim_end_matches('.');
-        let is_cached = CACHED_HOSTS.iter().any(|pattern| match pattern.split_once('*') {
-            Some((start, end)) => host.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-            None => host == *pattern,
-        });
         match (self.upstream.as_deref(), self.match_url.as_deref()) {
+            _ if self.scheme == REFUSED => Kind::Refused,
+            _ if self.is_cold => Kind::Cold,
             (Some(upstream), Some(match_url)) => Kind::Missed { upstream, match_url },
-            _ if is_cached => Kind::Cached,
+            _ if hosts::serves_processes(&self.host) => Kind::Cached,
             (Some(upstream), None) => Kind::Unmatched(upstream),
             (None, _) if self.scheme == TCP => Kind::Connection,
             (None, _) => Kind::Http,
+        }
+    }
+
+    /// The reason of the condition that reports the call.
+    pub fn reason(&self) -> &'static str {
+        if self.kind() == Kind::Refused { reason::CALL_REFUSED } else { reason::DIRECT_CALL }
+    }
+
+    /// What has happened, as a sentence. `replica` is the reader's word for one.
+    pub fn describe(&self, replica: &str) -> String {
+        let (route, address) = (&self.route, self.address());
+        match self.kind() {
+            Kind::Refused => format!(
+                "{route} was refused a connection to {address}, because it cannot be recorded, and every {replica} and \
+                 every replay would repeat it."
+            ),
+            Kind::Cold => format!(
+                "{route} sent a GET to {address} only in a new process, so it went there directly, without a record."
+            ),
+            _ => format!(
+                "{route} calls {address} directly, so every {replica} and every replay repeats that call."
+            ),
         }
     }
 
@@ -180,8 +168,9 @@ fn unbracketed(host: &str) -> &str {
     host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)
 }
 
-fn is_loopback(host: &str) -> bool {
-    match host.parse::<IpAddr>() {
+/// Whether `host` names the caller's own machine or pod.
+pub fn is_loopback(host: &str) -> bool {
+    match unbracketed(host).parse::<IpAddr>() {
         Ok(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
         Err(_) => host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
     }

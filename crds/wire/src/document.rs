@@ -127,6 +127,9 @@ pub struct Document {
     /// By class name, the `HOST:PORT` addresses whose direct calls are not reported.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub allow_direct: BTreeMap<String, Vec<String>>,
+    /// The records of calls to models leave out their prompts.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub omits_prompts: bool,
     /// The endpoints of subscriptions, by subscription name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub webhooks: BTreeMap<String, Webhook>,

@@ -338,6 +338,8 @@ pub mod reason {
     pub const HOOK_WARNING: &str = "HookWarning";
     /// A command called a service without going through the sidecar.
     pub const DIRECT_CALL: &str = "DirectCall";
+    /// The hook has refused a command's connection, because it cannot be recorded.
+    pub const CALL_REFUSED: &str = "CallRefused";
     /// A command called a recorded upstream too late for the call to be recorded.
     pub const LATE_CALL: &str = "LateCall";
     /// The application responded with a server error to a command that the log records as a success.

@@ -196,6 +196,8 @@ use std::str::FromStr;
 
 use crate::level::LogCapability;
 
+pub mod direct;
+pub mod hosts;
 pub mod route;
 
 /// The first version of the rules by which hooks turn log time and entropy into values.
@@ -229,6 +231,20 @@ pub const ORIGIN_HEADER: &str = "decree-origin";
 pub const ACCEPT_STREAM_HEADER: &str = "decree-accept-stream";
 /// The header of a streamed response with its unit: `events` or `lines`.
 pub const STREAM_HEADER: &str = "decree-stream";
+/// The header of a streamed response whose reads are not ordered.
+pub const QUIET_HEADER: &str = "decree-quiet";
+/// The header of a call with the task that makes it.
+pub const TASK_HEADER: &str = "decree-task";
+/// The header of a call with its client's time limits.
+pub const TIMEOUT_HEADER: &str = "decree-timeout";
+/// The header of a routed call with its client's proxy.
+pub const PROXY_HEADER: &str = "decree-proxy";
+/// The header of a call that a `detached` command makes.
+pub const DETACHED_HEADER: &str = "decree-detached";
+/// The header of a response that the hook turns into its client's error.
+pub const ERROR_HEADER: &str = "decree-error";
+/// The upstream of the calls that no prefix matches. It is not a valid name in a spec.
+pub const ANY_UPSTREAM: &str = "_";
 /// The file name of the Java hook, which is installed in the subdirectory `java`.
 pub const JAVA_JAR: &str = "decree-hook.jar";
 /// The path of the request that checks whether the hook handles the application's requests.
@@ -446,6 +462,7 @@ mod tests {
         assert_eq!(choose_generator(Some(2), Some(5), 20), 2);
         assert_eq!(choose_generator(Some(5), Some(2), 19), 4);
         assert_eq!([1, 2, 4, 5].map(|current| choose_generator(None, Some(current), 20)), [2, 2, 4, 5]);
+        assert_eq!([choose_generator(None, None, 23), choose_generator(Some(8), None, 22)], [8, 7]);
         assert_eq!(
             [10, 11, 17, 20, 21, 22].map(|level| choose_generator(None, None, level)),
             [1, 2, 4, 5, 6, 7]

@@ -70,6 +70,8 @@ pub enum LogCapability {
     StartupSeed,
     /// Settings can name generator 8, and the addresses that its commands reach directly.
     Generator8,
+    /// The entries of recorded calls do not count toward the deduplication window.
+    UncountedCalls,
 }
 
 impl LogCapability {
@@ -89,7 +91,7 @@ impl LogCapability {
             Self::ConfirmedResyncs | Self::RefusalChecks | Self::Generator5 => 20,
             Self::Pacing | Self::UnhashedIndexes | Self::DefaultQueue | Self::Generator6 => 21,
             Self::BatchedCallNotes | Self::UnhashedComments | Self::Generator7 => 22,
-            Self::Callers | Self::StartupSeed | Self::Generator8 => 23,
+            Self::Callers | Self::StartupSeed | Self::Generator8 | Self::UncountedCalls => 23,
         }
     }
 

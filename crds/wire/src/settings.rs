@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::OLDEST_WRITTEN_LEVEL;
 use crate::entropy::EntropyKey;
+use crate::hook::Capability;
+use crate::hook::direct::DirectAddresses;
 use crate::hook::route::Routes;
 use crate::key::Concurrency;
 use crate::level::LogCapability;
@@ -125,11 +127,12 @@ impl Settings {
         engine.encode(self.classes.values_mut());
     }
 
-    /// The first position of the deduplication window at `position`.
-    pub fn window_start(&self, position: Position) -> Position {
+    /// The first position of the deduplication window at `position`, if `uncounted` entries in it do not count.
+    pub fn window_start(&self, position: Position, uncounted: u64) -> Position {
+        let length = self.dedup.window.saturating_add(uncounted);
         match self.origin() {
-            Some(origin) => origin.count_back(position, self.dedup.window),
-            None => Position(position.0.saturating_sub(self.dedup.window)),
+            Some(origin) => origin.count_back(position, length),
+            None => Position(position.0.saturating_sub(length)),
         }
     }
 
@@ -370,6 +373,12 @@ impl ClassExtensions {
         self.state_ignore.iter().chain(&self.snapshot_exclude).cloned().collect()
     }
 
+    /// Returns whether a command may make recorded calls.
+    pub fn records_calls(&self) -> bool {
+        !self.recorded.is_empty()
+            || self.deterministic.as_ref().is_some_and(|hook| Capability::AllCalls.is_in(hook.generator))
+    }
+
     /// Returns whether every setting has its default.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -385,6 +394,9 @@ pub struct HookSettings {
     /// The requests whose handlers nothing waits for after the response. Needs [`crate::hook::GENERATOR_5`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub detached: Vec<ReceiveRule>,
+    /// Needs [`Capability::AllCalls`].
+    #[serde(default, skip_serializing_if = "DirectAddresses::is_empty")]
+    pub direct: DirectAddresses,
     /// Always set in the log. See [`Settings::with_new_key`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<EntropyKey>,
@@ -392,7 +404,12 @@ pub struct HookSettings {
 
 impl Default for HookSettings {
     fn default() -> Self {
-        Self { generator: crate::hook::GENERATOR, detached: Vec::new(), key: None }
+        Self {
+            generator: crate::hook::GENERATOR,
+            detached: Vec::new(),
+            direct: DirectAddresses::default(),
+            key: None,
+        }
     }
 }
 

@@ -190,7 +190,7 @@ impl Run<'_> {
             ));
         }
         let stop = CancellationToken::new();
-        let checks = ProcessChecks::new(classes, upstreams, state, &options.allow_shared);
+        let checks = ProcessChecks::new(classes, upstreams, state, options);
         let serve_until_signal = async {
             tokio::select! {
                 biased;

@@ -18,6 +18,7 @@ pub(crate) mod built_in;
 #[cfg(not(decree_quickstart))]
 mod cel;
 pub(crate) mod dialect;
+mod match_urls;
 mod pasted;
 pub(crate) mod portable;
 #[cfg(not(decree_quickstart))]
@@ -124,6 +125,7 @@ pub(crate) fn warnings(engine: &DecisionEngine) -> Vec<String> {
         warnings.extend(found.map(|text| format!("spec.agents[{}].replicate.rules: {text}", agent.class)));
     }
     warnings.extend(wildcards::warnings(engine));
+    warnings.extend(match_urls::warnings(engine));
     warnings
 }
 

@@ -88,6 +88,11 @@ mod tests {
         for (snapshots, expected) in [
             (json!({"s3": {"bucket": "b"}, "gcs": {"bucket": "b"}}), "only one of s3, azure and gcs"),
             (json!({"s3": {"bucket": "gs://b"}}), "spec.snapshots.s3.bucket must"),
+            (json!({"gcs": {"bucket": "gs://b"}}), "such as shop-snapshots, without gs://"),
+            (
+                json!({"azure": {"account": "a", "container": "c", "endpoint": "https://a.net/c/"}}),
+                "Write https://a.net.",
+            ),
             (json!({"gcs": {"bucket": "b/c"}}), "snapshots.gcs.bucket must"),
             (json!({"azure": {"account": "a.b", "container": "c"}}), "snapshots.azure.account must"),
             (json!({"azure": {"account": "a", "container": "c/d"}}), "snapshots.azure.container must"),

@@ -150,7 +150,8 @@ impl Features {
         let Some(calls) = self.direct_calls.get() else { return Vec::new() };
         let accepted = self.document().allow_direct.get(class).cloned().unwrap_or_default();
         let upstreams = self.upstreams.base_urls();
-        calls.current(&direct_calls::Settings { accepted, upstreams, routes: replica.log().routes() })
+        let cold = self.calls.get().map(|calls| calls.cold_calls()).unwrap_or_default();
+        calls.current(&direct_calls::Settings { accepted, upstreams, routes: replica.log().routes(), cold })
     }
 
     pub(crate) fn max_lag(&self) -> Option<Duration> {

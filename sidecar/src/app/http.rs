@@ -1,7 +1,6 @@
 //! HTTP client for the application: one keep-alive connection to localhost, one delivery at a time. Commands that
 //! overlap each use a sibling client.
 
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,7 +9,6 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::attributes::header::{ABORTED, HOOK, STREAM_STOPPED};
-use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
@@ -19,8 +17,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome, request_summary};
+use crate::app::http::hook::routes::OwnAddresses;
 use crate::app::loopback::Origin;
 use crate::hook::Installed;
+use crate::protocol::calls::Recording;
 use crate::util::buffer::{BufferPool, BufferedBytes};
 
 mod connection;
@@ -124,9 +124,9 @@ impl HttpApp {
         self.shared.arbiter.get_or_init(|| arbiter);
     }
 
-    /// Treats the application as unhealthy while `hook` does not handle its requests. `api` is the local API's address.
-    pub(crate) fn require_hook(&self, hook: Installed, api: SocketAddr) {
-        self.shared.hook.routes.set_api(api);
+    /// Treats the application as unhealthy while `hook` does not handle its requests.
+    pub(crate) fn require_hook(&self, hook: Installed, own: OwnAddresses) {
+        self.shared.hook.routes.own.get_or_init(|| own);
         self.shared.hook.require(hook);
     }
 
@@ -153,9 +153,9 @@ impl HttpApp {
         self.shared.hook.guard(position, fields);
     }
 
-    /// Passes `routes` to the hook in the next delivery of `position`.
-    pub(crate) fn route_delivery(&self, position: Position, routes: &Routes) {
-        self.shared.hook.routes.prepare(position, routes);
+    /// Passes the routes of `recording` to the hook in the next delivery of `position`.
+    pub(crate) fn route_delivery(&self, position: Position, recording: Recording<'_>) {
+        self.shared.hook.routes.prepare(position, recording);
     }
 
     /// Opens a connection for exporting or importing the application's state.

@@ -18,7 +18,8 @@
 //! A stream takes the same path in pieces. The agent that makes the call reads it from a [`source`], and appends it through
 //! the [`outbox`]. Every agent, including that one, passes it on from the log through a [`feed`].
 //!
-//! From generator 6, a command's calls stay open after its final response, until its handler ends.
+//! From generator 6, a command's calls stay open after its final response, until its handler ends. From generator 8,
+//! only one replica's calls have effects, and a call with a [`difference`] is refused.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,6 +30,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use decree_wire::delivery::Place;
+use decree_wire::direct_call::DirectCall;
 use decree_wire::document::backtest::LiveCalls;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
@@ -38,8 +40,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::log::Log;
 use crate::proposal::{OwnCommands, Renewals};
+use crate::protocol::call_request::RequestHash;
 use crate::protocol::calls::error_event::ends_with_error;
-use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
+use crate::protocol::calls::message::{self, RecordedResponse};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
 use crate::protocol::calls::stream::StreamEnd;
 use crate::protocol::calls::{Recording, marked_position};
@@ -48,8 +51,10 @@ use crate::util::buffer::BufferPool;
 
 mod abort;
 mod backtest;
+mod cold;
 mod command;
 mod delivery;
+mod difference;
 mod election;
 mod feed;
 mod late;
@@ -64,6 +69,7 @@ mod tests;
 mod watch;
 
 pub(crate) use backtest::CallBudget;
+use cold::ColdCalls;
 use command::PendingCall;
 pub(crate) use command::{CommandCalls, Error};
 use election::{Candidate, Elections};
@@ -86,6 +92,7 @@ pub(crate) struct Calls {
     /// Keeps clients waiting for the commands whose calls make progress.
     pub(crate) renewals: Renewals,
     late: Mutex<LateCalls>,
+    cold: Mutex<ColdCalls>,
     backtest: OnceLock<Arc<CallBudget>>,
     /// No further attempt begins at a command that may make recorded calls.
     is_finishing: AtomicBool,
@@ -116,6 +123,7 @@ impl Calls {
             in_delivery: Mutex::default(),
             renewals: Renewals::default(),
             late: Mutex::default(),
+            cold: Mutex::default(),
             backtest: OnceLock::new(),
             is_finishing: AtomicBool::new(false),
             interrupted: CancellationToken::new(),
@@ -163,7 +171,7 @@ impl Calls {
     fn begin(self: &Arc<Self>, place: Place<'_>, recording: Recording<'_>) -> Option<RecordedDelivery> {
         self.lookahead.set_has_keys(recording.requires_mark);
         self.late.lock().begin(place.position, recording);
-        (!recording.upstreams.is_empty()).then(|| RecordedDelivery {
+        (recording.records_all || !recording.upstreams.is_empty()).then(|| RecordedDelivery {
             calls: Arc::clone(self),
             command: Arc::new(CommandCalls::new(place, recording)),
             _records: recording.stored.is_none().then(|| self.lookahead.pin(place.position)),
@@ -186,6 +194,16 @@ impl Calls {
     /// recorded. Returns whether it must be refused.
     pub(crate) fn report_late(&self, upstream: &str, command: Position) -> bool {
         self.late.lock().report(upstream, command)
+    }
+
+    /// Whether the last command has recorded its calls to `upstream`.
+    pub(crate) fn records(&self, upstream: &str) -> bool {
+        self.late.lock().records(upstream)
+    }
+
+    /// Like [`Self::report_late`] from generator 8 on, where the hook says whether the command is detached.
+    pub(crate) fn report_late_call(&self, service: &str, command: Position, is_detached: bool) {
+        self.late.lock().report_call(service, command, !is_detached);
     }
 
     /// Reports the last such call.
@@ -233,12 +251,16 @@ impl Calls {
         feed: Option<StreamFeed>,
         call_upstream: impl FnOnce(String) -> F,
     ) -> Result<RecordedResponse, Error> {
-        let may_call_live = self.backtest().is_some_and(|budget| budget.covers(&request.upstream));
-        let pending = command.start(request)?;
         let mut call_upstream = Some(call_upstream);
-        let encoded = match &command.stored {
-            Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
-            None => Box::pin(self.resolve(command, &pending, feed.as_ref(), &mut call_upstream)).await,
+        let (pending, encoded) = loop {
+            let pending = command.start(&request)?;
+            let encoded = match &command.stored {
+                Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
+                None => Box::pin(self.resolve(command, &pending, feed.as_ref(), &mut call_upstream)).await,
+            };
+            if encoded != Err(Error::NotRecorded) || !self.adopt_alias(command, &pending) {
+                break (pending, encoded);
+            }
         };
         let mut result = match encoded {
             Ok(encoded) => decode(encoded, &self.lookahead.buffers).await,
@@ -248,21 +270,43 @@ impl Calls {
         if feed.is_none() && result.as_ref().is_ok_and(|response| response.end() == StreamEnd::Abandoned) {
             result = Err(Error::NotRecorded);
         }
-        if may_call_live
-            && result == Err(Error::NotRecorded)
+        if result == Err(Error::NotRecorded)
             && let Some(call_upstream) = call_upstream
+            && self.may_call_unrecorded(command, &pending)
         {
-            command.set_has_live_calls();
             let key = self.idempotency_key(command, &pending.id);
             let response: UpstreamResponse = Box::pin(call_upstream(key)).await.into();
             result = Ok(response.collect().await);
         }
+        if let Err(error @ (Error::NotRecorded | Error::Trimmed)) = result {
+            command.set_missing(self.describe_missing(command, &request), error);
+        }
+        let response = result?;
         // The attempt must know of a failure before the application can respond to it.
-        let response = pending.finish(result)?;
+        pending.finish(&response);
         if let Some(feed) = feed {
             feed.finish(&response);
         }
         Ok(response)
+    }
+
+    /// Decides whether a call without a record goes to its upstream, and takes note if so.
+    fn may_call_unrecorded(&self, command: &CommandCalls, pending: &PendingCall<'_>) -> bool {
+        if self.backtest().is_some_and(|budget| budget.covers(pending.request)) {
+            command.set_has_live_calls();
+            return true;
+        }
+        let is_cold = self.is_cold(command, pending);
+        if is_cold {
+            command.set_cold_call(pending.request);
+            self.cold.lock().report(command.position, pending.request);
+        }
+        is_cold
+    }
+
+    /// The GETs of the last hour that only this process has made.
+    pub(crate) fn cold_calls(&self) -> Vec<DirectCall> {
+        self.cold.lock().current()
     }
 
     fn idempotency_key(&self, command: &CommandCalls, id: &CallId) -> String {
@@ -283,11 +327,12 @@ impl Calls {
         tokio::select! {
             biased;
             result = &mut logged => return result,
-            () = candidate.win() => {}
+            () = candidate.win(pending.request.summary.as_ref()) => {}
         }
         let Some(call_upstream) = call_upstream.take() else { return logged.await };
         let key = self.idempotency_key(command, id);
-        let mut calling = Box::pin(candidate.record(call_upstream(key), command.streams(&pending.upstream)));
+        let mut calling =
+            Box::pin(candidate.record(call_upstream(key), command.streams(&pending.request.upstream)));
         let result = tokio::select! {
             biased;
             result = &mut logged => result,
@@ -326,6 +371,7 @@ impl Calls {
             biased;
             () = ended => Err(Error::Ended),
             result = self.logged_response(command, id) => result,
+            () = self.give_up(command, id), if command.records_all => Err(Error::NotRecorded),
             never = self.follow_stream(command.position, pending, feed) => match never {},
             never = self.follow_claim(command.position, id), if !command.awaits_upstream(id) => match never {},
         }

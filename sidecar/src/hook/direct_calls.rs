@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use decree_wire::direct_call::{DirectCall, Kind};
-use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::heartbeat::Trouble;
 use decree_wire::hook::route::Routes;
 use parking_lot::Mutex;
 use url::Url;
@@ -30,6 +30,14 @@ pub(crate) struct Settings {
     pub(crate) upstreams: Vec<(String, Url)>,
     /// The routes at the replica's position.
     pub(crate) routes: Routes,
+    /// The GETs that the sidecar has sent without a record.
+    pub(crate) cold: Vec<DirectCall>,
+}
+
+impl Settings {
+    fn accepts(&self, call: &DirectCall) -> bool {
+        self.accepted.iter().any(|address| call.is_accepted_by(address))
+    }
 }
 
 /// The direct calls of one agent's application.
@@ -60,12 +68,13 @@ impl DirectCalls {
             find_upstream(&mut call, settings);
             let since = call.match_url.as_ref().and_then(|prefix| routed_since.get(prefix));
             let is_fixed = since.is_some_and(|since| report.written < *since);
-            let is_accepted = settings.accepted.iter().any(|address| call.is_accepted_by(address));
-            if !is_fixed && !is_accepted && !self.is_own(&call) {
+            if !settings.accepts(&call) && (call.kind() == Kind::Refused || !is_fixed && !self.is_own(&call))
+            {
                 calls.push(call);
             }
         }
-        calls.sort_by_key(|call| call.kind() == Kind::Cached);
+        calls.extend(settings.cold.iter().filter(|call| !settings.accepts(call)).cloned());
+        calls.sort_by_key(|call| matches!(call.kind(), Kind::Cached | Kind::Cold));
         calls.truncate(MAX_CALLS);
         calls
     }
@@ -99,27 +108,37 @@ fn find_upstream(call: &mut DirectCall, settings: &Settings) {
     call.match_url = routed.map(|(_, prefix)| prefix.clone());
 }
 
+/// One warning about the refused connections among `calls`, and one about the others.
+pub(crate) fn troubles(calls: Vec<DirectCall>) -> impl Iterator<Item = Trouble> {
+    let (refused, direct): (Vec<_>, Vec<_>) =
+        calls.into_iter().partition(|call| call.kind() == Kind::Refused);
+    trouble(&refused).into_iter().chain(trouble(&direct))
+}
+
 /// The warning about `calls`, with advice about the first.
-pub(crate) fn trouble(calls: &[DirectCall]) -> Option<Trouble> {
+fn trouble(calls: &[DirectCall]) -> Option<Trouble> {
     let (first, others) = calls.split_first()?;
-    let mut message = format!(
-        "{} calls {} directly, so every pod and every replay repeats that call. {}",
-        first.route,
-        first.address(),
-        advise(first)
-    );
+    let mut message = format!("{} {}", first.describe("pod"), advise(first));
     if !others.is_empty() {
         let addresses: Vec<_> = others.iter().take(MAX_OTHERS).map(DirectCall::address).collect();
         let more = if others.len() > MAX_OTHERS { " and others" } else { "" };
         message += &format!(" Commands also call {}{more}.", addresses.join(", "));
     }
-    Some(Trouble { reason: reason::DIRECT_CALL.into(), message })
+    Some(Trouble { reason: first.reason().into(), message })
 }
 
 fn advise(call: &DirectCall) -> String {
     let accept = format!("add \"{}\" to app.deterministic.allowDirect", call.address());
     let edit = |name: &str| format!("call http://127.0.0.1:7070/v1/upstreams/{name} instead");
     let remedy = match (call.kind(), call.origin()) {
+        (Kind::Refused, _) => {
+            return format!(
+                "To have such an effect once, let a subscription send it. If repeating it is harmless, {accept}."
+            );
+        }
+        (Kind::Cold, _) => {
+            return format!("If that fills a cache, and every pod gets the same data, {accept}.");
+        }
         (Kind::Cached, _) => {
             return format!(
                 "That host serves credentials or downloads, which each process needs for itself, so {accept}."

@@ -45,10 +45,14 @@ fn list(directory: &Path, prefix: &str) -> Vec<PathBuf> {
     paths
 }
 
-fn read(path: &Path) -> Option<Report> {
-    // A link must not publish one of the sidecar's own files, and a pipe must not block it.
+/// A link must not publish one of the sidecar's own files, and a pipe must not block it.
+pub(super) fn open(path: &Path) -> Option<File> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
+    rustix::fs::open(path, flags, Mode::empty()).ok().map(File::from)
+}
+
+fn read(path: &Path) -> Option<Report> {
+    let file = open(path)?;
     let written = file.metadata().ok()?.modified().ok()?;
     if written.elapsed().is_ok_and(|age| age >= LIFETIME) {
         let _ = fs::remove_file(path);

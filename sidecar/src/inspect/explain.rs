@@ -44,7 +44,7 @@ pub(crate) fn explain(scan: &Scan<'_>, lookup: &Lookup) -> Result<Story, Error> 
         true => trimmed::explain(scan, &mut story)?,
         false => explain_entry(scan, &mut story)?,
     }
-    if story.classes.iter().any(|class| !class.calls.is_empty()) {
+    if story.classes.iter().flat_map(|class| &class.calls).any(|call| call.request.is_none()) {
         story.notes.push("Only a hash of each call's request is recorded.".into());
     }
     Ok(story)
@@ -240,7 +240,12 @@ impl Effects {
                 transcript.map(|transcript| transcript.calls).unwrap_or_default().into_iter().map(|call| {
                     let (finished, encoded) = call.response.unzip();
                     let shown = shown::call(call.id, encoded.as_deref(), &scan.facts.buffers);
-                    Call { started: Some(call.started), finished, ..shown }
+                    Call {
+                        request: call.request.map(shown::call_request),
+                        started: Some(call.started),
+                        finished,
+                        ..shown
+                    }
                 });
             let revision = status.and_then(|_| scan.source.revision(&class, position));
             let hands_over =

@@ -4,10 +4,13 @@ use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, TYPE_COMMAND, TYPE_HTTP, header, name};
 use decree_wire::command::{Command, Identity};
 
-use super::story::{AddedValue, Call, Payload, Request, Response, Story};
+use super::story::{AddedValue, Call, CallRequest, Payload, Request, Response, Story};
 use super::{answer, enrichment};
 use crate::app::Outcome;
 use crate::mask;
+use crate::protocol::call_request::json_rpc::RPC_IDS;
+use crate::protocol::call_request::lane;
+use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::note::CallId;
 use crate::util::buffer::BufferPool;
@@ -149,12 +152,20 @@ pub(super) fn call(
 ) -> Call {
     let response =
         encoded.and_then(|encoded| RecordedResponse::decode(encoded, buffers)).map(|mut recorded| {
+            recorded.headers.retain(|(name, _)| name != RPC_IDS);
             if recorded.end().is_failure() {
                 recorded.headers.push((header::ABORTED.into(), Bytes::from_static(b"true")));
             }
             Response::new(recorded.status, &recorded.headers, &recorded.body)
         });
-    Call { request_hash: hash, occurrence, response, ..Call::default() }
+    Call { request_hash: lane::request(&hash).to_owned(), occurrence, response, ..Call::default() }
+}
+
+pub(super) fn call_request(
+    RequestSummary { method, service, path, prompt, .. }: RequestSummary,
+) -> CallRequest {
+    let prompt = prompt.map(|prompt| Payload::new(Some("text/plain; charset=utf-8"), prompt.as_bytes()));
+    CallRequest { method, service, path, prompt }
 }
 
 /// Takes calls up to the limit, and notes how many are left.

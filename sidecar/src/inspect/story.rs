@@ -7,6 +7,8 @@ use decree_wire::settings::DigestOf;
 use decree_wire::subscription::{CONFLICT_STATUS, UNSENT_STATUS};
 use serde::{Deserialize, Serialize};
 
+use crate::protocol::call_request::summary;
+
 /// The note of a search that stopped before it knew the log's state. The same search continues from there.
 pub(super) const NOT_INDEXED: &str = "This part of the log is not indexed yet, so outcomes, calls, events and scheduled \
     commands may be missing. Ask again to index more.";
@@ -142,10 +144,12 @@ pub enum CommandResult {
     Unknown,
 }
 
-/// A recorded call. The log has neither its request nor the name of its upstream.
+/// A recorded call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Call {
+    /// `None` in a snapshot, and if a release before 0.8.0 made the call.
+    pub request: Option<CallRequest>,
     pub request_hash: String,
     /// The number of the command's earlier calls with that hash.
     pub occurrence: u32,
@@ -154,6 +158,26 @@ pub struct Call {
     pub finished: Option<i64>,
     /// `None` if none is recorded.
     pub response: Option<Response>,
+}
+
+/// What the log has of a call's request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CallRequest {
+    pub method: String,
+    /// The origin, or `upstream NAME` if the application called the sidecar's URL.
+    pub service: String,
+    /// With `*` for each segment that looks like a token.
+    pub path: String,
+    /// What a model was asked, since its last message.
+    pub prompt: Option<Payload>,
+}
+
+impl CallRequest {
+    /// Such as `POST https://bank.example/refunds`.
+    pub fn line(&self) -> String {
+        summary::line(&self.method, &self.service, &self.path)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

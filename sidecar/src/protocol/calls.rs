@@ -1,5 +1,6 @@
 //! What the log holds about recorded calls.
 
+use decree_wire::hook::direct::DirectAddresses;
 use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 
@@ -23,7 +24,10 @@ pub(crate) struct Recording<'a> {
     pub(crate) upstreams: &'a [String],
     /// Those of them that the hook reaches by their URL, if any.
     pub(crate) routed: Option<&'a Routes>,
-    /// Those of them whose streamed responses are recorded in pieces.
+    /// The hook routes every other HTTP call too, except those to the `direct` addresses.
+    pub(crate) records_all: bool,
+    pub(crate) direct: Option<&'a DirectAddresses>,
+    /// Those of the upstreams whose streamed responses are recorded in pieces.
     pub(crate) streamed: &'a [String],
     /// Whether calls follow redirects and ignore multipart boundaries.
     pub(crate) normalizes: bool,

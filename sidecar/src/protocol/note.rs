@@ -3,9 +3,9 @@
 //! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
 //! it, so notes need no change of the log's protocol level and do not prevent a rollback.
 //!
-//! Notes have eleven versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
+//! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
-//! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, and 11 `serves`.
+//! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
@@ -18,6 +18,8 @@ use decree_wire::position::Position;
 use decree_wire::resync::Resync;
 use serde::{Deserialize, Serialize};
 
+use super::call_request::lane::Basis;
+use super::call_request::summary::RequestSummary;
 use super::pacing;
 use super::rank::Rank;
 use super::vote::CheckContext;
@@ -244,6 +246,18 @@ pub(crate) struct CallNote {
     pub(crate) caller: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) part: Option<ResponsePart>,
+    /// Set in the first claim to a call, from generator 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) basis: Option<Basis>,
+    /// Set in the first claim to a call.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) request: Option<Box<RequestSummary>>,
+}
+
+impl CallNote {
+    pub(crate) fn claim(position: Position, id: CallId, caller: String) -> Self {
+        Self { position, id, caller, part: None, basis: None, request: None }
+    }
 }
 
 /// Renews the claim to a recorded call. With a piece, it also continues the call's streamed response. With a part, it
@@ -472,6 +486,15 @@ impl Note {
         }
     }
 
+    /// Whether an entry is a note about recorded calls, for any class. It parses no note.
+    pub(crate) fn is_about_calls(body: &Body) -> bool {
+        let Body::Control(Control::Barrier(barrier)) = body else { return false };
+        // The kind follows the class, whose name has no comma.
+        let kind = barrier.agent.split_once(" {\"class\":").and_then(|(_, rest)| rest.split_once(",\""));
+        let kinds = ["call\"", "keyedCall\"", "handlerCall\"", "callBatch\""];
+        kind.is_some_and(|(_, rest)| kinds.iter().any(|kind| rest.starts_with(kind)))
+    }
+
     /// Rules out most other entries without parsing them.
     pub(crate) fn may_be_handover(body: &Body) -> bool {
         matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains("\"handover\":"))
@@ -507,6 +530,8 @@ mod tests {
             HistoryRecord { statuses, last: Position(9), digest: Some(7), ..HistoryRecord::default() };
         let stop = Content::StreamStop { position: Position(4), stop: StreamStop { events: 2, idle: true } };
         let call = CallNote {
+            basis: None,
+            request: None,
             position: Position(4),
             id: CallId { hash: "ab".into(), occurrence: 1 },
             caller: "c".into(),

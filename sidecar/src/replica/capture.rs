@@ -238,7 +238,7 @@ impl<'a> Round<'a> {
         let had_changed = context.state.status.read().findings.has_altered_state;
         let is_chosen = context.admission.is_chosen();
         let Current { checkpoint, settings, totals, schedules, subscriptions } = self.current;
-        let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
+        let Checkpoint { log_time, chain, floor, call_entries, swept, kept, .. } = checkpoint.clone();
         let settings = settings.log.clone();
         let totals = (**totals).clone();
         let schedules = (**schedules).clone();
@@ -255,6 +255,7 @@ impl<'a> Round<'a> {
                 log_time,
                 chain,
                 floor,
+                call_entries,
                 kept,
                 settings,
                 totals,

@@ -144,13 +144,14 @@ impl Checkpointer {
         lineage: &Lineage,
         attempts: &Attempts,
     ) -> Result<&Current, Error> {
-        let LogState { log_time, floor, settings, totals, schedules, subscriptions } =
+        let LogState { log_time, floor, call_entries, settings, totals, schedules, subscriptions } =
             values.log_state(&config.class);
         let mut checkpoint = Checkpoint {
             last: Some(values.last),
             log_time,
             chain: values.chain.clone(),
             floor,
+            call_entries,
             swept: floor,
             kept: values.kept,
             instance: self.state.recorded().life,

@@ -121,6 +121,8 @@ pub(super) struct Core {
     follows_abort: bool,
     /// A batch that began with the first entry in the queue applied nothing.
     has_batch_failed: bool,
+    /// The entry that a replay must meet.
+    replay_target: Option<Position>,
     effects: VecDeque<Effect>,
 }
 
@@ -140,6 +142,7 @@ impl Core {
             chain,
             is_state_checked: false,
             follows_abort: false,
+            replay_target: None,
             has_batch_failed: false,
             effects: VecDeque::new(),
             decider,
@@ -197,6 +200,7 @@ impl Core {
             self.window.insert(key, (decided.position(), fingerprint));
         }
         self.next = decided.position().next();
+        self.replace_call_entry(&mut decided);
         self.overlap.appended(&decided);
         self.queue.push_back(Arc::new(decided));
     }
@@ -213,6 +217,7 @@ impl Core {
 
     /// Starts on the next entries. Call it only once every earlier effect has been performed.
     pub(super) fn step(&mut self, conditions: &Conditions<'_>) {
+        self.replay_target = conditions.replay_target.map(|target| target.last.position);
         if self.has_keys() && self.step_overlapping(conditions) {
             return;
         }

@@ -31,6 +31,7 @@ use crate::snapshot::manifest::Lineage;
 mod attempt;
 mod batch;
 mod batch_size;
+mod blocked;
 mod connection;
 mod failures;
 mod guard;

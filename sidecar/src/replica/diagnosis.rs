@@ -212,12 +212,11 @@ pub(super) fn stream_differs(position: Position, request: &str, read: u64, recor
     trouble(reason::NOT_DETERMINISTIC, message)
 }
 
-pub(super) fn call_not_recorded(position: Position, request: &str, upstream: &str) -> Trouble {
+pub(super) fn call_not_recorded(position: Position, request: &str, call: &str) -> Trouble {
     let message = format!(
-        "For the command at position {position} ({request}), the request to upstream {upstream} has changed since it was \
-         recorded, or is new, so the call got status 502. Go back to the version and configuration that sent the \
-         original request, such as the same prompt and model. If those are unchanged, find what varies in the request. \
-         To change them, use rollout.strategy: Handover."
+        "For the command at position {position} ({request}), {call}. Go back to the version and configuration that sent \
+         the original request, such as the same prompt and model. If those are unchanged, find what varies in the \
+         request. To change them, use rollout.strategy: Handover."
     );
     trouble(reason::NOT_DETERMINISTIC, message)
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::app::instance::{self, verdict};
 use crate::app::{Omitted, Outcome};
 use crate::log::EntryFingerprint;
+use crate::protocol::call_entries::CallEntries;
 use crate::util::buffer::BufferedBytes;
 
 /// The replica's checkpoint. Written atomically with each entry's other changes.
@@ -39,6 +40,9 @@ pub(crate) struct Checkpoint {
     pub(crate) rebuilding: bool,
     /// Deliveries up to this sequence number have finished.
     pub(crate) ended: u64,
+    /// Stored after the other fields, and only if there are any. That needs protocol level 23.
+    #[serde(skip)]
+    pub(crate) call_entries: CallEntries,
 }
 
 /// The format version in a checkpoint's first byte.
@@ -92,13 +96,22 @@ impl Checkpoint {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
         let bytes = Vec::with_capacity(320);
         let bytes = postcard::to_extend(&CHECKPOINT_FORMAT, bytes).map_err(|error| error.to_string())?;
-        postcard::to_extend(self, bytes).map_err(|error| error.to_string())
+        let encoded = match self.call_entries.is_empty() {
+            true => postcard::to_extend(self, bytes),
+            false => postcard::to_extend(&(self, &self.call_entries), bytes),
+        };
+        encoded.map_err(|error| error.to_string())
     }
 
     /// Returns `None` for corrupt data or an unknown format.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes.split_first()? {
-            (&CHECKPOINT_FORMAT, rest) => postcard::from_bytes(rest).ok(),
+            (&CHECKPOINT_FORMAT, rest) => match postcard::take_from_bytes(rest).ok()? {
+                (checkpoint, []) => Some(checkpoint),
+                (checkpoint, rest) => {
+                    Some(Self { call_entries: postcard::from_bytes(rest).ok()?, ..checkpoint })
+                }
+            },
             _ => None,
         }
     }
@@ -456,6 +469,7 @@ mod tests {
                 compared: Some(heartbeat::Digest { position: Position(8), hash: "d".into() }.into()),
             },
             floor: Position(5),
+            call_entries: CallEntries::default(),
             swept: Position(4),
             kept: Retained { from: Position(10), count: 11, bytes: 12 },
             instance: Some(instance.clone()),

@@ -14,6 +14,7 @@ use super::core::schedules::ActiveSchedules;
 use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
 use crate::log::StoredEntry;
+use crate::protocol::call_entries::CallEntries;
 use crate::protocol::pacing::Pacing;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::snapshot::error::Error;
@@ -26,6 +27,9 @@ pub(crate) struct Values {
     pub(crate) log_time: i64,
     pub(super) chain: Chain,
     pub(super) floor: Position,
+    /// Empty below protocol level 23.
+    #[serde(default, skip_serializing_if = "CallEntries::is_empty")]
+    pub(super) call_entries: CallEntries,
     pub(super) kept: Retained,
     pub(crate) settings: Settings,
     pub(super) totals: AppliedTotals,
@@ -49,6 +53,7 @@ impl Values {
             log_time: first.entry.log_time,
             chain: Chain::default(),
             floor: Position(0),
+            call_entries: CallEntries::default(),
             kept: Retained::default(),
             settings,
             totals: AppliedTotals::default(),
@@ -75,6 +80,7 @@ impl Values {
         LogState {
             log_time: self.log_time,
             floor: self.floor,
+            call_entries: self.call_entries.clone(),
             settings,
             totals: Arc::new(self.totals.clone()),
             schedules: Arc::new(self.schedules.clone()),

@@ -16,6 +16,7 @@ use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 use super::features;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
+use crate::app::http::hook::routes::OwnAddresses;
 use crate::app::http::{HttpApp, Settings, Target};
 use crate::app::instance::InstanceDetector;
 use crate::app::instance::system::KernelDetector;
@@ -107,7 +108,8 @@ pub async fn run(
             .with_buffers(agent.buffers().clone()),
     );
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
-        app.require_hook(hook, locations.api);
+        let pod = agent.pod();
+        app.require_hook(hook, OwnAddresses::new(locations.api, &locations.ports(pod.app_port), &pod.ip));
     }
     agent.features().snapshots.attach(log.clone());
     let dependencies = Dependencies { log: log.clone(), app: app.clone(), life: detector };

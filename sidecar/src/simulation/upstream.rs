@@ -13,7 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::features::calls::{self, Calls, StreamFeed, Units, UpstreamResponse, UpstreamStream};
-use crate::protocol::calls::message::{RecordedResponse, RequestHash};
+use crate::protocol::call_request::RequestHash;
+use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
 use crate::util::buffer::BufferPool;
 

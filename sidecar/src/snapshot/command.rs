@@ -12,6 +12,7 @@ use std::io;
 use bytes::Bytes;
 use decree_wire::command::{Command, Identity, Request};
 use decree_wire::comparison::ResponseFingerprint;
+use decree_wire::hook::direct::DirectAddresses;
 use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 use decree_wire::record::MAX_HEADERS;
@@ -26,6 +27,8 @@ use crate::protocol::note::StreamStop;
 const RESPONSE_FORMAT: u8 = 1;
 /// That byte if the command's routes follow too.
 const ROUTES_FORMAT: u8 = 2;
+/// That byte if its direct addresses follow those.
+const DIRECT_FORMAT: u8 = 3;
 
 /// A command that the application processed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,14 +59,16 @@ pub(crate) struct OriginalResponse {
     pub(crate) ignores_field_order: bool,
 }
 
-/// A command's recorded calls. They follow the [`Trailer`] if an upstream was recorded, or if more follows them.
+/// A command's recorded calls. They follow the [`Trailer`] if there is an upstream or a response, or if more follows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredCalls {
     pub(crate) upstreams: Vec<String>,
     pub(crate) responses: Responses,
-    /// They are stored at the end of the record.
+    /// These two are stored at the end of the record.
     #[serde(skip)]
     pub(crate) routed: Routes,
+    #[serde(skip)]
+    pub(crate) direct: DirectAddresses,
 }
 
 /// The postcard layout. It is separate from [`Command`], so that a new field there cannot change the format.
@@ -98,10 +103,11 @@ type RequestLayout = (String, String, Vec<(String, Bytes)>);
 
 impl StoredCommand {
     pub(crate) fn recording(&self) -> Recording<'_> {
-        let StoredCalls { upstreams, responses, routed } = &self.calls;
+        let StoredCalls { upstreams, responses, routed, direct } = &self.calls;
         Recording {
             upstreams,
             routed: Some(routed),
+            direct: Some(direct),
             normalizes: true,
             stored: Some(responses),
             aborted_status: self.aborted_status,
@@ -155,10 +161,14 @@ impl StoredCommand {
         };
         let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
         let encoded = match (response, aborted_status) {
+            response if !calls.direct.is_empty() => {
+                let tail = (DIRECT_FORMAT, response, &calls.routed, &calls.direct);
+                postcard::to_stdvec(&(layout, trailer, &calls, tail))
+            }
             response if !calls.routed.is_empty() => {
                 postcard::to_stdvec(&(layout, trailer, &calls, ROUTES_FORMAT, response, &calls.routed))
             }
-            (None, None) if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
+            (None, None) if calls != StoredCalls::default() => postcard::to_stdvec(&(layout, trailer, calls)),
             (None, None) if trailer != Trailer::default() => postcard::to_stdvec(&(layout, trailer)),
             (None, None) => postcard::to_stdvec(&layout),
             response => postcard::to_stdvec(&(layout, trailer, calls, RESPONSE_FORMAT, response)),
@@ -180,6 +190,12 @@ impl StoredCommand {
             [ROUTES_FORMAT, rest @ ..] => {
                 let (response, routed) = postcard::from_bytes(rest).map_err(io::Error::other)?;
                 calls.routed = routed;
+                response
+            }
+            [DIRECT_FORMAT, rest @ ..] => {
+                let (response, routed, direct) = postcard::from_bytes(rest).map_err(io::Error::other)?;
+                calls.routed = routed;
+                calls.direct = direct;
                 response
             }
             _ => (None, None),
@@ -293,7 +309,12 @@ mod tests {
             succeeded: Some(true),
             stream_stop: None,
             aborted_status: Some(200),
-            calls: StoredCalls { upstreams: vec!["u".into()], responses: Responses::new(), routed },
+            calls: StoredCalls {
+                upstreams: vec!["u".into()],
+                responses: Responses::new(),
+                routed,
+                ..StoredCalls::default()
+            },
             response: None,
             command: Command::default(),
         };
@@ -321,5 +342,18 @@ mod tests {
         };
         assert!(decode(MAX_HEADERS).is_ok());
         assert!(decode(MAX_HEADERS + 1).is_err());
+    }
+
+    #[test]
+    fn responses_and_direct_addresses_are_stored_without_any_upstream() {
+        let id = crate::protocol::note::CallId { hash: "h.t".into(), occurrence: 0 };
+        let direct =
+            DirectAddresses { allowed: vec!["a:1".into()], in_pod: true, upstream_ports: [2].into() };
+        for direct in [DirectAddresses::default(), direct] {
+            let responses = [(id.clone(), Bytes::from_static(b"r"))].into();
+            let calls = StoredCalls { responses, direct, ..StoredCalls::default() };
+            let stored = StoredCommand { calls, ..StoredCommand::default() };
+            assert_eq!(StoredCommand::decode(&stored.clone().encode().unwrap()).unwrap(), stored);
+        }
     }
 }

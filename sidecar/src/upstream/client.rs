@@ -22,6 +22,7 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use super::error::Error;
 use super::guard::{Call, Guard};
+use super::limits::{ClientTimeouts, Limits};
 use super::pool::Pool;
 use super::sigv4::Signer;
 use crate::scale::Scale;
@@ -44,6 +45,23 @@ pub(super) struct Config {
     pub(super) access_key: Option<AccessKey>,
 }
 
+impl Config {
+    pub(super) fn tcp(&self) -> ProxyConnector {
+        if self.egress.use_proxy { ProxyConnector::from_env() } else { ProxyConnector::direct() }
+    }
+}
+
+/// What the application's call says about itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CallOptions {
+    /// The hook has sent it here in place of its own URL.
+    pub(crate) is_routed: bool,
+    /// A command makes it. Only a declared breaker then applies.
+    pub(crate) is_from_command: bool,
+    pub(crate) timeouts: ClientTimeouts,
+    pub(crate) proxy: Option<String>,
+}
+
 /// One configured upstream.
 #[derive(Debug)]
 pub(crate) struct Upstream {
@@ -58,27 +76,34 @@ impl Upstream {
     pub(super) fn new(config: Config, scale: Scale) -> Self {
         let Config { settings, tls, egress, access_key } = &config;
         let url = settings.url.parse::<Uri>().map_err(|error| error.to_string());
-        let tcp = if egress.use_proxy { ProxyConnector::from_env() } else { ProxyConnector::direct() };
-        let pool = url.and_then(|url| https::connector(&url, tls, tcp)).map(Pool::new);
+        let pool = url.and_then(|url| https::connector(&url, tls, config.tcp())).map(Pool::new);
         let signer = egress.sigv4.clone().map(|scope| Arc::new(Signer::new(scope, access_key.clone())));
         Self { guard: Guard::new(settings.name.clone(), settings.breaker, scale), pool, signer, config }
     }
 
-    fn client(&self) -> Result<HttpsClient, Error> {
+    pub(super) fn client(&self) -> Result<HttpsClient, Error> {
         self.pool.as_ref().map(Pool::client).map_err(|why| Error::Failed(why.clone()))
     }
 
-    pub(super) async fn send(&self, url: Uri, mut request: Request<Body>) -> Result<Response<Body>, Error> {
+    pub(super) async fn send(
+        &self,
+        client: HttpsClient,
+        url: Uri,
+        mut request: Request<Body>,
+        options: &CallOptions,
+    ) -> Result<Response<Body>, Error> {
         *request.uri_mut() = url;
         *request.version_mut() = Version::HTTP_11;
         // The client sets `Host` from the URL, and the listener has already handled `Expect`.
         request.headers_mut().remove(header::HOST);
         request.headers_mut().remove(header::EXPECT);
-        let client = self.client()?;
-        let limit = Duration::from_millis(self.config.settings.timeout_ms);
+        let limits = Limits::start(Duration::from_millis(self.config.settings.timeout_ms), options.timeouts);
+        if options.is_from_command && !self.config.egress.declares_breaker {
+            return exchange(client, self.signer.clone(), request, limits, self.guard.bypass()).await;
+        }
         // The call outlives a caller that gives up. Otherwise a caller with a shorter timeout than the
         // upstream's would keep the breaker from ever seeing a failure.
-        let call = tokio::spawn(exchange(client, self.signer.clone(), request, limit, self.guard.admit()?));
+        let call = tokio::spawn(exchange(client, self.signer.clone(), request, limits, self.guard.admit()?));
         call.await.map_err(|error| Error::Failed(error.to_string()))?
     }
 
@@ -127,9 +152,10 @@ async fn exchange(
     client: HttpsClient,
     signer: Option<Arc<Signer>>,
     mut request: Request<Body>,
-    limit: Duration,
+    limits: Limits,
     mut call: Call,
 ) -> Result<Response<Body>, Error> {
+    let (limit, timed_out) = limits.head();
     if let Some(signer) = signer {
         let signed = signer.sign(request, limit).await;
         request =
@@ -146,23 +172,23 @@ async fn exchange(
     let error = match timeout(limit, client.request(request)).await {
         Ok(Ok(response)) => {
             call.success = Some(!response.status().is_server_error());
-            return Ok(response.map(|body| Body::new(ResponseBody { body, limit, pause: None, call })));
+            return Ok(response.map(|body| Body::new(ResponseBody { body, limits, pause: None, call })));
         }
         _ if caller_failed.load(Ordering::Relaxed) => {
             return Err(Error::BadRequest("the request body is incomplete"));
         }
-        Ok(Err(error)) => Error::Failed(https::describe(&error)),
-        Err(_) => Error::Timeout(limit),
+        Ok(Err(error)) => Error::of_exchange(&error),
+        Err(_) => timed_out,
     };
     call.success = Some(false);
     Err(error)
 }
 
-/// A response body that fails the call if it breaks off or pauses for longer than `limit`.
+/// A response body that fails the call if it breaks off or exceeds its limits.
 struct ResponseBody {
     body: Incoming,
-    limit: Duration,
-    pause: Option<Pin<Box<Sleep>>>,
+    limits: Limits,
+    pause: Option<(Pin<Box<Sleep>>, Error)>,
     call: Call,
 }
 
@@ -174,12 +200,16 @@ impl HttpBody for ResponseBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let Self { body, limit, pause, call } = self.get_mut();
+        let Self { body, limits, pause, call } = self.get_mut();
         let frame = match Pin::new(body).poll_frame(cx) {
             Poll::Ready(frame) => frame.map(|frame| frame.map_err(BoxError::from)),
             Poll::Pending => {
-                ready!(pause.get_or_insert_with(|| Box::pin(sleep(*limit))).as_mut().poll(cx));
-                Some(Err(Error::Timeout(*limit).into()))
+                let (timer, _) = pause.get_or_insert_with(|| {
+                    let (limit, error) = limits.pause();
+                    (Box::pin(sleep(limit)), error)
+                });
+                ready!(timer.as_mut().poll(cx));
+                pause.take().map(|(_, error)| Err(error.into()))
             }
         };
         *pause = None;

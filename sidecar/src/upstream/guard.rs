@@ -37,7 +37,8 @@ pub(super) struct Guard {
 #[derive(Debug)]
 pub(super) struct Call {
     guard: Guard,
-    generation: Generation,
+    /// `None` if the call has bypassed the breaker.
+    generation: Option<Generation>,
     /// `None` while the call says nothing about the upstream's health.
     pub(super) success: Option<bool>,
 }
@@ -58,7 +59,13 @@ impl Guard {
         };
         let generation = admitted.inspect_err(|_| status.rejections += 1)?;
         status.in_flight += 1;
-        Ok(Call { guard: self.clone(), generation, success: None })
+        Ok(Call { guard: self.clone(), generation: Some(generation), success: None })
+    }
+
+    /// Only counts the call.
+    pub(super) fn bypass(&self) -> Call {
+        self.state.lock().1.in_flight += 1;
+        Call { guard: self.clone(), generation: None, success: None }
     }
 
     pub(super) fn status(&self) -> UpstreamStatus {
@@ -73,9 +80,10 @@ impl Drop for Call {
         status.in_flight -= 1;
         status.successes += u64::from(self.success == Some(true));
         status.failures += u64::from(self.success == Some(false));
+        let Some(generation) = self.generation else { return };
         let now = Instant::now();
         let before = breaker.state(now);
-        breaker.record(self.generation, self.success, now);
+        breaker.record(generation, self.success, now);
         let state = breaker.state(now);
         if state != before {
             tracing::warn!(upstream = status.name, ?state, "the circuit breaker changed state");

@@ -9,6 +9,7 @@ use http::Uri;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 
 /// Idle timeout for pooled connections. It is below that of common servers (2 s in gunicorn), which could
@@ -30,8 +31,18 @@ pub(crate) fn proxied_client(url: &Uri, tls: &Tls) -> Result<HttpsClient, String
 }
 
 pub(crate) fn connector(url: &Uri, tls: &Tls, tcp: ProxyConnector) -> Result<Connector, String> {
+    connector_trusting(url, tls, Vec::new(), tcp)
+}
+
+/// Like [`connector`], and also trusts the certificates in `further`.
+pub(crate) fn connector_trusting(
+    url: &Uri,
+    tls: &Tls,
+    further: Vec<CertificateDer<'static>>,
+    tcp: ProxyConnector,
+) -> Result<Connector, String> {
     Ok(HttpsConnectorBuilder::new()
-        .with_tls_config(tls_config(url, tls)?)
+        .with_tls_config(tls_config(url, tls, further)?)
         .https_or_http()
         .enable_http1()
         .wrap_connector(tcp))
@@ -46,16 +57,18 @@ pub(crate) fn pooled(connector: Connector) -> HttpsClient {
         .build(connector)
 }
 
-fn tls_config(url: &Uri, tls: &Tls) -> Result<ClientConfig, String> {
+fn tls_config(
+    url: &Uri,
+    tls: &Tls,
+    mut trusted: Vec<CertificateDer<'static>>,
+) -> Result<ClientConfig, String> {
     let invalid_pem = |error| format!("a certificate is not valid PEM: {error}");
-    let mut roots = RootCertStore::empty();
-    if url.scheme_str() == Some("https") {
-        roots = decree_tls::roots(tls.ca.as_deref()).map_err(invalid_pem)?;
-        if roots.is_empty() {
-            return Err("the CA bundle has no usable certificate".into());
-        }
-    }
-    let builder = decree_tls::builder(roots);
+    let builder = if url.scheme_str() == Some("https") {
+        trusted.extend(decree_tls::bundle(tls.ca.as_deref()).map_err(invalid_pem)?);
+        decree_tls::trusting(trusted).ok_or("the CA bundle has no usable certificate")?
+    } else {
+        decree_tls::builder(RootCertStore::empty())
+    };
     let Some(client) = &tls.client else { return Ok(builder.with_no_client_auth()) };
     let key = decree_tls::private_key(&client.key)
         .map_err(|error| format!("the client key is invalid: {error}"))?;

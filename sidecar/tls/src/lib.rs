@@ -13,9 +13,11 @@ use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
 mod no_proxy;
 mod proxy;
+mod trusted;
 mod unverified;
 
 pub use proxy::ProxyConnector;
+pub use trusted::trusting;
 pub use unverified::unverified;
 
 /// The cryptography provider. It does not depend on a process-wide default being installed.
@@ -43,11 +45,15 @@ fn redact(error: pem::Error) -> pem::Error {
     }
 }
 
-/// Loads a PEM CA bundle, or else the system's, which blocks. Skips unusable certificates, so it may be empty.
+/// Loads a PEM CA bundle, or else the system's, which blocks.
+pub fn bundle(ca: Option<&str>) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
+    ca.map_or_else(|| Ok(rustls_native_certs::load_native_certs().certs), certificates)
+}
+
+/// Like [`bundle`]. Skips unusable certificates, so it may be empty.
 pub fn roots(ca: Option<&str>) -> Result<RootCertStore, pem::Error> {
-    let system = || Ok(rustls_native_certs::load_native_certs().certs);
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(ca.map_or_else(system, certificates)?);
+    roots.add_parsable_certificates(bundle(ca)?);
     Ok(roots)
 }
 

@@ -36,6 +36,11 @@ impl ProxyConnector {
         Self { proxy: None, no_proxy: String::new() }
     }
 
+    /// Uses `proxy` for every host.
+    pub fn through(proxy: String) -> Self {
+        Self { proxy: Some(proxy), no_proxy: String::new() }
+    }
+
     /// Follows `HTTPS_PROXY` and `NO_PROXY`, or else their lowercase forms.
     pub fn from_env() -> Self {
         let first = |names: [&str; 2]| {

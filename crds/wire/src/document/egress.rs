@@ -1,4 +1,4 @@
-//! How calls to an upstream leave the pod: through a proxy, or with a signature.
+//! How calls to an upstream leave the pod: through a breaker or a proxy, or with a signature.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +9,9 @@ pub struct Egress {
     /// Whether connections follow `HTTPS_PROXY` and `NO_PROXY`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub use_proxy: bool,
+    /// Whether the spec sets a field of the breaker. Only then does it apply to recorded calls.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub declares_breaker: bool,
     /// Set if calls are signed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigv4: Option<SigV4>,

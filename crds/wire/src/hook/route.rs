@@ -9,6 +9,8 @@ pub type Routes = BTreeMap<String, String>;
 
 /// The maximum length of a prefix in bytes.
 const MAX_PREFIX: usize = 512;
+/// Leaves room for a number in a DNS label.
+const MAX_LABEL: usize = 59;
 /// The maximum length of [`list`] in bytes. Common servers refuse a header of 8 KiB.
 pub const MAX_LIST: usize = 4096;
 
@@ -38,6 +40,20 @@ impl Prefix {
     /// `SCHEME://HOST[:PORT]`.
     pub fn origin(&self) -> &str {
         &self.origin
+    }
+
+    /// The path, which is empty or begins with `/`.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// The host and port as a DNS label, which names an upstream that has no name of its own.
+    pub fn label(&self) -> String {
+        let authority = self.origin.split_once("://").map_or("", |(_, authority)| authority);
+        let words = authority.split(|character: char| !character.is_ascii_alphanumeric());
+        let mut label = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+        label.truncate(MAX_LABEL);
+        label.trim_end_matches('-').to_owned()
     }
 }
 

@@ -83,6 +83,8 @@ pub(super) struct Agent {
     /// Why the application must not be started again, which would replay the log.
     #[serde(skip)]
     pub(super) replay_refusal: OnceCell<String>,
+    /// Why the run must stop, if the copies share a database server.
+    pub(super) shared_database: OnceCell<String>,
     #[serde(skip)]
     root: PathBuf,
     #[serde(skip)]
@@ -124,6 +126,7 @@ impl Agent {
                 checks_exit: Cell::new(false),
                 saved_at_exit: Cell::new(false),
                 replay_refusal: OnceCell::new(),
+                shared_database: OnceCell::new(),
                 socket_dir: sockets.join(&name),
                 root: state.agent_dir(&name),
                 class: class.to_owned(),

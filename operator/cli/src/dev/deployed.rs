@@ -21,7 +21,7 @@ pub(crate) fn apply(rules: &[Rule], flags: &SpecFlags, spec: &mut Value) -> Resu
             check.remove("every");
         }
     }
-    overrides::allow_direct(flags, spec)?;
+    overrides::allow_direct(flags, spec);
     let apply_upstreams = |options: &Options, spec: &mut Value| {
         upstream_flags::apply(options, spec, |_| true, |name| Some(name.to_owned()))
     };

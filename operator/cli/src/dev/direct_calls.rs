@@ -39,11 +39,9 @@ pub(super) fn update(class: &Class<'_>, statuses: &[Option<Status>], spec: &Deci
 
 /// What a replay check that has passed could not see, if commands make direct calls.
 pub(super) fn describe_unchecked(class: &Class<'_>) -> Option<String> {
-    let addresses: BTreeSet<String> = class
-        .agents
-        .iter()
-        .flat_map(|agent| agent.direct_calls.borrow().iter().map(DirectCall::address).collect::<Vec<_>>())
-        .collect();
+    let calls = class.agents.iter().flat_map(|agent| agent.direct_calls.borrow().clone());
+    let addresses: BTreeSet<String> =
+        calls.filter(|call| call.kind() != Kind::Refused).map(|call| call.address()).collect();
     (!addresses.is_empty()).then(|| {
         format!(
             "warning: each replay repeats the direct calls to {}, and the check cannot compare their effects. See {} \
@@ -58,11 +56,7 @@ pub(super) fn describe_unchecked(class: &Class<'_>) -> Option<String> {
 fn explain(call: &DirectCall, url: Option<&str>, can_route: bool) -> String {
     let address = call.address();
     let accept = flag("--allow-direct", &address);
-    let fact = format!(
-        "{}: {} calls {address} directly, so every copy and every replay repeats that call.",
-        reason::DIRECT_CALL,
-        call.route
-    );
+    let fact = format!("{}: {}", call.reason(), call.describe("copy"));
     let otherwise = format!("If it is harmless, or fetches credentials, pass {accept}.");
     let record = |prefix: &str| {
         format!(
@@ -72,6 +66,13 @@ fn explain(call: &DirectCall, url: Option<&str>, can_route: bool) -> String {
     };
     let edit = |name: &str| format!("make the application call http://{{api}}/v1/upstreams/{name} instead");
     let advice = match (call.kind(), call.origin()) {
+        (Kind::Refused, _) => format!(
+            "To have such an effect once, let a subscription send it (docs/how-to/direct-calls.md#other-protocols). If \
+             repeating it is harmless, pass {accept}."
+        ),
+        (Kind::Cold, _) => {
+            format!("If that fills a cache, and every copy gets the same data, pass {accept}.")
+        }
         (Kind::Cached, _) => format!(
             "That host serves credentials or downloads, which each process needs for itself. To accept it, run decree \
              dev again with:\n  {accept}"

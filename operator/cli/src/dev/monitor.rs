@@ -328,7 +328,9 @@ impl Reporter {
             reason::AWAITING_HANDOVER | reason::HANDOVER_FAILED => agent.duty.get() == Duty::Copy,
             reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED => false,
             reason if REFUSALS.contains(&reason) => false,
-            reason::IMPORT_PENDING | reason::WRITES_STOPPED | reason::DIRECT_CALL => false,
+            reason::IMPORT_PENDING | reason::WRITES_STOPPED | reason::DIRECT_CALL | reason::CALL_REFUSED => {
+                false
+            }
             // The supervisor reports an application that exceeds --start-timeout.
             "ApplicationUnreachable" | "CatchingUp" => !agent.is_starting.get(),
             _ => true,

@@ -10,6 +10,7 @@ use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::capture::CREDENTIAL_HEADERS;
 use decree_wire::file_state::{VOLUME, exclusion_error};
 use decree_wire::hook::Runtime;
+use decree_wire::hook::direct::is_address;
 use decree_wire::hook::route::Prefix;
 use decree_wire::key::{KeySource, MAX_CONCURRENCY};
 use http::HeaderName;
@@ -239,10 +240,10 @@ pub(crate) struct SpecFlags {
     /// Sets `rollout.initialState: FirstPod`.
     #[arg(long)]
     pub(super) first_pod: bool,
-    /// Let commands call this address directly, without a warning. Use it for calls that change nothing, such as
-    /// those for credentials. Repeat it for several
+    /// Let commands reach this address directly, in any protocol. Every copy and every replay repeats such a call, so
+    /// use it only for those that change nothing. Repeat it for several
     ///
-    /// Sets `app.deterministic.allowDirect` in every class that has a hook.
+    /// Sets `app.deterministic.allowDirect` in every class that has a hook. It also lets the copies share a database server.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     pub(super) allow_direct: Vec<String>,
     /// Add an upstream, or replace its URL. Repeat it for several
@@ -430,9 +431,7 @@ fn parse_recorded(text: &str) -> Result<Recorded, String> {
 }
 
 fn parse_address(text: &str) -> Result<String, &'static str> {
-    let address = text.parse::<Authority>().ok().filter(|_| !text.contains(['@', '*']));
-    let is_valid = address.is_some_and(|address| !address.host().is_empty() && address.port_u16().is_some());
-    is_valid.then(|| text.into()).ok_or("expected a host and a port, such as sts.amazonaws.com:443")
+    is_address(text).then(|| text.into()).ok_or("expected a host and a port, such as sts.amazonaws.com:443")
 }
 
 fn parse_header(text: &str) -> Result<String, &'static str> {

@@ -133,20 +133,12 @@ fn snapshot_volume<'a>(class: &'a mut Value, flag: &str) -> Result<&'a mut Value
 }
 
 /// Applies `--allow-direct` to every class of `spec` that has a hook.
-pub(super) fn allow_direct(options: &SpecFlags, spec: &mut Value) -> Result<()> {
+pub(super) fn allow_direct(options: &SpecFlags, spec: &mut Value) {
     let classes = spec["agents"].as_array_mut().into_iter().flatten();
     let hooks = classes.filter_map(|class| class.pointer_mut("/app/deterministic"));
-    let hooks: Vec<_> = hooks.filter(|hook| hook.is_object()).collect();
-    if !options.allow_direct.is_empty() {
-        ensure!(
-            !hooks.is_empty(),
-            "--allow-direct needs the hook. Pass --deterministic python, node or java."
-        );
-        for hook in hooks {
-            extend(&mut hook["allowDirect"], &options.allow_direct);
-        }
+    for hook in hooks.filter(|hook| hook.is_object() && !options.allow_direct.is_empty()) {
+        extend(&mut hook["allowDirect"], &options.allow_direct);
     }
-    Ok(())
 }
 
 /// Applies `--state-in-dir` to the class at `index`.
@@ -251,10 +243,9 @@ mod tests {
             Options::of(&["--allow-direct=a_b:443", "--allow-direct=[::1]:25", "app"]).unwrap().fields;
         let class = |hook: Value| json!({"app": {"deterministic": hook}});
         let mut spec = json!({"agents": [class(json!({"allowDirect": ["a_b:443"]})), class(Value::Null)]});
-        allow_direct(&flags, &mut spec).unwrap();
+        allow_direct(&flags, &mut spec);
         let expected = [class(json!({"allowDirect": ["a_b:443", "[::1]:25"]})), class(Value::Null)];
         assert_eq!(spec["agents"], json!(expected));
-        assert!(allow_direct(&flags, &mut json!({"agents": [{"app": {}}]})).is_err());
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::class::Class;
 use super::class_flags;
 use super::console::{Topic, announce, recap, report};
+use super::options::Options;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
 
@@ -39,11 +40,10 @@ pub(super) struct ProcessChecks<'a> {
     classes: &'a [Class<'a>],
     upstreams: &'a [LocalUpstream],
     state: &'a StateDir,
-    allowed: &'a [PathBuf],
+    options: &'a Options,
     started: OnceCell<SystemTime>,
     workers: RefCell<Workers>,
     reported_files: RefCell<BTreeSet<PathBuf>>,
-    has_reported_database: Cell<bool>,
     has_explained_workers: Cell<bool>,
     has_reported_uncompared: Cell<bool>,
 }
@@ -57,22 +57,20 @@ pub(super) fn ensure_resumable(state: &StateDir, allowed: &[PathBuf]) -> Result<
 }
 
 impl<'a> ProcessChecks<'a> {
-    /// `allowed` are the files and directories that the copies may share.
     pub(super) fn new(
         classes: &'a [Class<'a>],
         upstreams: &'a [LocalUpstream],
         state: &'a StateDir,
-        allowed: &'a [PathBuf],
+        options: &'a Options,
     ) -> Self {
         Self {
             classes,
             upstreams,
             state,
-            allowed,
+            options,
             started: OnceCell::new(),
             workers: RefCell::default(),
             reported_files: RefCell::default(),
-            has_reported_database: Cell::new(false),
             has_explained_workers: Cell::new(false),
             has_reported_uncompared: Cell::new(false),
         }
@@ -112,21 +110,26 @@ impl<'a> ProcessChecks<'a> {
         let search = SharedFiles {
             since,
             project: std::env::current_dir().ok().filter(|_| is_thorough),
-            allowed: self.allowed.to_vec(),
+            allowed: self.options.allow_shared.clone(),
         };
-        let checks_databases = is_thorough && !self.has_reported_database.get();
+        let hooks =
+            self.classes.iter().filter_map(|class| class.launch.settings.extensions.deterministic.as_ref());
+        let direct = hooks.flat_map(|hook| &hook.direct.allowed).chain(&self.options.fields.allow_direct);
+        let direct: Vec<String> = direct.cloned().collect();
         let read = move || {
             let opened = OpenFiles::of_copies(copies);
             let files = search.find(&opened, &open_files::written_by(&upstreams));
-            let database = if checks_databases { databases::find_shared(&opened) } else { None };
+            let database = if is_thorough { databases::find_shared(&opened, &direct) } else { None };
             (opened, files, database)
         };
         let Ok((opened, files, database)) = tokio::task::spawn_blocking(read).await else { return };
 
         self.report_files(&files);
-        if let Some(warning) = database {
-            self.has_reported_database.set(true);
-            report(Group::CopiesDiffer, &warning);
+        if let Some(why) = database {
+            for agent in self.classes.iter().flat_map(|class| class.agents) {
+                agent.replay_refusal.get_or_init(|| why.clone());
+                agent.shared_database.get_or_init(|| why.clone());
+            }
         }
         self.report_workers(&opened);
         if is_thorough && !self.has_reported_uncompared.get() {

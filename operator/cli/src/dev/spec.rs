@@ -78,7 +78,7 @@ impl LocalSpec {
             }
             overrides::apply(&options.fields, &mut changed.value["spec"]["agents"][index])?;
         }
-        overrides::allow_direct(&options.fields, &mut changed.value["spec"])?;
+        overrides::allow_direct(&options.fields, &mut changed.value["spec"]);
         let has_secret = |name: &str| find_secret(&objects, name).is_some();
         let variable = |name: &str| std::env::var(name).ok();
         let upstream_flags::Effects { secrets, mut notices, routed, mut stand_ins } =

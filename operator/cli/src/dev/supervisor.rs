@@ -233,7 +233,7 @@ impl<'a> Supervisor<'a> {
             Ok("is in an unknown state".to_owned())
         };
         let (cause, has_exited) = tokio::select! {
-            why = self.refused_write() => bail!(why),
+            why = self.shared_state() => bail!(why),
             status = application.exited() => (process::describe(status?), true),
             cause = unfit => (cause?, false),
             () = self.agent.lost_worker.notified() => ("replaced its worker process".to_owned(), false),
@@ -271,12 +271,15 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Waits until the hook stops a command that would write a shared file, and explains that.
-    async fn refused_write(&self) -> String {
+    /// Waits until the hook stops a command that would write a shared file, or the copies share a database. Explains that.
+    async fn shared_state(&self) -> String {
         loop {
             let list = std::fs::read(refused_list(&self.agent.socket_dir)).unwrap_or_default();
             if let Some(why) = writable::explain_refusal(&String::from_utf8_lossy(&list)) {
                 return why;
+            }
+            if let Some(why) = self.agent.shared_database.get() {
+                return why.clone();
             }
             sleep(HOOK_POLL_INTERVAL).await;
         }

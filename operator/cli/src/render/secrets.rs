@@ -146,9 +146,13 @@ pub(crate) fn mask_story(story: &mut Story) {
     for event in &mut story.events {
         mask_payload(&mut event.body);
     }
-    let calls = story.classes.iter_mut().flat_map(|class| &mut class.calls);
-    for response in calls.flat_map(|call| &mut call.response) {
-        mask_response(response);
+    for call in story.classes.iter_mut().flat_map(|class| &mut class.calls) {
+        if let Some(prompt) = call.request.as_mut().and_then(|request| request.prompt.as_mut()) {
+            mask_payload(prompt);
+        }
+        if let Some(response) = &mut call.response {
+            mask_response(response);
+        }
     }
 }
 

@@ -15,6 +15,9 @@ rows! {
     Bypassed [Warning]
         "A Service reaches the application directly, so a write through it would change only one pod."
         "Target the port by name, or use `replicate.service`.";
+    CallRefused [Relayed, SharedCondition, Warning, Final]
+        "A command tried to reach a server in a way that cannot be recorded, so the hook refused the connection."
+        "Send the effect from a subscription, or add the address to `app.deterministic.allowDirect`.";
     ClockSkew [Relayed, Warning]
         "A member's clock differs from the leader's by more than 5 seconds."
         "Synchronize the machines.";
@@ -32,7 +35,7 @@ rows! {
         "Restore its access, or wait two minutes until it gives up.";
     DirectCall [Relayed, SharedCondition, Warning, Final]
         "A command calls a service without the sidecar, so every replica and every replay repeats the call."
-        "Record the call, or accept its address with `app.deterministic.allowDirect`.";
+        "Use the newest generator, or accept the address with `app.deterministic.allowDirect`.";
     DocumentRefused []
         "The sidecar refused a new configuration, and keeps its last valid one."
         "Restart the pod if its sidecar is outdated.";

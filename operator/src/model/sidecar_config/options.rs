@@ -47,6 +47,7 @@ pub fn render(object: &DecisionEngine) -> Document {
         }
     }
     document.allow_direct = object.spec.agents.iter().filter_map(allowed_addresses).collect();
+    document.omits_prompts = object.spec.store_prompts == Some(false);
     let pinned = object.spec.agents.iter().filter(|agent| agent.pins_sqlite());
     document.pin_sqlite = pinned.map(|agent| agent.class.clone()).collect();
     let reporting =
@@ -136,7 +137,8 @@ fn webhook(object: &DecisionEngine, subscription: &Subscription) -> Option<(Stri
 }
 
 pub(crate) fn egress(upstream: &Upstream) -> Egress {
-    let mut egress = Egress { use_proxy: upstream.use_proxy, ..Egress::default() };
+    let declares_breaker = upstream.breaker != Default::default();
+    let mut egress = Egress { use_proxy: upstream.use_proxy, declares_breaker, ..Egress::default() };
     if let Some(spec) = &upstream.sigv4 {
         let sigv4 = egress.sigv4.insert(Default::default());
         sigv4.service = spec.service.clone();

@@ -6,7 +6,7 @@ use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
-use decree_wire::hook::DEFAULT_GENERATOR;
+use decree_wire::hook::{Capability, DEFAULT_GENERATOR, direct};
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
 use decree_wire::receive::{Receive, ReceiveRule};
@@ -289,14 +289,32 @@ fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
     let spec = agent.app.deterministic.as_ref()?;
     let generator = spec.generator;
     errors.require(
-        matches!(generator, None | Some(2 | 4..=7)),
-        format!("spec.agents[{}].app.deterministic.generator must be 2, 4, 5, 6 or 7", agent.class),
+        matches!(generator, None | Some(2 | 4..=8)),
+        format!("spec.agents[{}].app.deterministic.generator must be 2, or 4 to 8", agent.class),
     );
-    let hook = HookSettings {
+    let mut hook = HookSettings {
         detached: spec.detached.iter().map(request_rule).collect(),
         generator: generator.map_or(DEFAULT_GENERATOR, i32::unsigned_abs),
         ..HookSettings::default()
     };
+    for address in spec.allow_direct.iter().filter(|address| !direct::is_address(address)) {
+        let field = format!("spec.agents[{}].app.deterministic.allowDirect", agent.class);
+        errors.require(
+            false,
+            format!("{field} must have a host and a port, such as sts.amazonaws.com:443, not {address:?}"),
+        );
+    }
+    errors.require(
+        spec.allow_direct.join(" -").len() <= direct::MAX_LIST,
+        format!(
+            "spec.agents[{}].app.deterministic.allowDirect must fit in {} bytes",
+            agent.class,
+            direct::MAX_LIST
+        ),
+    );
+    if Capability::AllCalls.is_in(hook.generator) {
+        hook.direct.allowed.clone_from(&spec.allow_direct);
+    }
     Some(hook)
 }
 

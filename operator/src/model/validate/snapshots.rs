@@ -6,6 +6,7 @@ use decree_crds::DecisionEngine;
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Agent;
 use decree_crds::engine::bucket::Bucket;
+use decree_wire::document::snapshots::Provider;
 use decree_wire::file_state::exclusion_error;
 use decree_wire::rollout::is_revision;
 
@@ -47,10 +48,29 @@ pub(super) fn check_buckets(field: &str, buckets: &[Bucket], errors: &mut Valida
     errors.require(buckets.len() <= 1, format!("{field} must have only one of s3, azure and gcs"));
     for bucket in buckets {
         errors.require(
+            bucket.provider != Provider::Gcs || !bucket.name.contains('/'),
+            format!(
+                "{field}.gcs.bucket must be a bucket's name, such as shop-snapshots, without gs:// or a path"
+            ),
+        );
+        if let Some(account) = account_url(bucket) {
+            errors.require(
+                false,
+                format!("{field}.azure.endpoint must not have the container. Write {account}."),
+            );
+        }
+        errors.require(
             Server::Snapshots(bucket.provider).bucket(bucket).provider() == bucket.provider,
             format!("{field}.s3.bucket must be a bucket name; for another provider, set {field}.azure or {field}.gcs"),
         );
     }
+}
+
+/// The endpoint of an Azure account without the container, if it ends with that. An emulator's ends with the account.
+fn account_url(bucket: &Bucket) -> Option<&str> {
+    let (account, container) = bucket.name.split_once('/').filter(|_| bucket.provider == Provider::Azure)?;
+    let (url, last) = bucket.endpoint.as_ref()?.trim_end_matches('/').rsplit_once('/')?;
+    (last == container && container != account && !url.ends_with('/')).then_some(url)
 }
 
 fn check_class(agent: &Agent, enabled: bool, errors: &mut ValidationErrors) {

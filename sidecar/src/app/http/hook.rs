@@ -22,7 +22,7 @@ use crate::hook::Installed;
 
 pub(crate) mod clock;
 pub(crate) mod report;
-mod routes;
+pub(crate) mod routes;
 
 use clock::ReplayClock;
 use report::Report;

@@ -15,9 +15,10 @@ use tokio::sync::watch;
 use super::response::Collector;
 use crate::app::classify::{DeliveryMode, Disposition, classify};
 use crate::app::{Delivery, Omitted, Outcome, request_summary};
+use crate::protocol::calls::stream::Unit;
 use crate::util::buffer::{BufferPool, BufferedBytes};
 
-/// A response that ends within this time is returned whole. Many servers omit the length of every response.
+/// Unless it has events or lines, a response that ends within this time is returned whole. Many servers omit the length of every response.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(50);
 /// The most that a reader copies at once.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -72,7 +73,13 @@ impl LiveResponses {
         // A 401 is retried while `deliverHeaders` are being rotated.
         let disposition = classify(DeliveryMode::Replicate, Ok(head.status), Duration::ZERO);
         if disposition == Disposition::Outcome && head.status != 401 {
-            tokio::time::sleep(ANNOUNCE_DELAY).await;
+            let content_type = head.headers.iter().find(|(name, _)| name == "content-type");
+            if content_type
+                .and_then(|(_, value)| Unit::of_content_type(str::from_utf8(value).ok()?))
+                .is_none()
+            {
+                tokio::time::sleep(ANNOUNCE_DELAY).await;
+            }
             let live = LiveResponse {
                 id: delivery.identity.id.clone(),
                 fingerprint: delivery.command.fingerprint(),

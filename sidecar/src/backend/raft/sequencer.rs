@@ -205,7 +205,7 @@ mod tests {
             enables_compaction(&codec::encode_record(&entry.record().unwrap()))
         };
         let id = CallId { hash: "h".into(), occurrence: 0 };
-        let call = CallNote { position: Position(1), id, caller: "c".into(), part: None };
+        let call = CallNote::claim(Position(1), id, "c".into());
         assert!(is_admitted(Content::Call(call.clone())) && is_admitted(Content::KeyedCall(call)));
         assert!(is_admitted(Content::Handover(HandoverNote::Saved { begin: Position(1) })));
         assert!(is_admitted(Content::CallBatch(Vec::new())));

@@ -138,7 +138,7 @@ impl OpenCalls {
         if self.reader.is_none() {
             self.is_read_only = self.voids_commands;
         }
-        let recording = settings.classes.iter().filter(|(_, class)| !class.extensions.recorded.is_empty());
+        let recording = settings.classes.iter().filter(|(_, class)| class.extensions.records_calls());
         self.has_keys = recording.clone().any(|(_, class)| class.extensions.concurrency.is_some());
         self.recording = recording.map(|(name, class)| (name.clone(), CallSpan::of_class(class))).collect();
     }

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use decree_wire::document::backtest::LiveCalls;
 
+use crate::protocol::call_request::RequestHash;
+
 #[derive(Debug)]
 pub(crate) struct CallBudget {
     settings: LiveCalls,
@@ -17,8 +19,8 @@ impl CallBudget {
         Self { settings, is_exceeded: AtomicBool::new(false) }
     }
 
-    pub(super) fn covers(&self, upstream: &str) -> bool {
-        self.settings.upstreams.iter().any(|name| name == upstream)
+    pub(super) fn covers(&self, request: &RequestHash) -> bool {
+        self.settings.upstreams.contains(request.stand_in.as_ref().unwrap_or(&request.upstream))
     }
 
     /// Counts a call. It must not be made if this fails.

@@ -6,19 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use decree_wire::delivery::Place;
+use decree_wire::hook::ANY_UPSTREAM;
+use decree_wire::hook::route::Routes;
 use decree_wire::position::{Incarnation, Position};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::protocol::calls::message::{
-    MAX_RESPONSE_BYTES, OLD_MAX_RESPONSE_BYTES, RecordedResponse, RequestHash,
-};
+use crate::protocol::call_request::summary::RequestSummary;
+use crate::protocol::call_request::{RequestHash, lane};
+use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, OLD_MAX_RESPONSE_BYTES, RecordedResponse};
 use crate::protocol::calls::records::{OLD_MAX_COMMAND_BYTES, Responses};
 use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::{FailedCall, Recording, retry};
 use crate::protocol::note::CallId;
 use crate::replica::ports::calls::{AttemptCalls, RunningHandler};
+use crate::util::ambient::random_id;
 
 /// Limit on the recorded calls in one attempt at a command.
 pub(super) const MAX_CALLS: usize = 1000;
@@ -37,6 +41,11 @@ pub(crate) enum Error {
     TooLarge,
     #[error("has its record in a part of the log that was trimmed; this agent will be rebuilt")]
     Trimmed,
+    #[error(
+        "overlaps an equal call with other credentials in the same task, so the replicas could swap their responses; \
+         make each in a task of its own, or one after the other"
+    )]
+    Ambiguous,
 }
 
 #[derive(Debug)]
@@ -53,6 +62,13 @@ pub(crate) struct CommandCalls {
     pub(crate) has_hook: bool,
     pub(super) batches_notes: bool,
     pub(super) is_proposed_by_class: bool,
+    /// See [`Recording::records_all`].
+    pub(crate) records_all: bool,
+    pub(crate) routes: Routes,
+    /// Names this delivery in its claims. See [`lane`].
+    pub(super) delivery: String,
+    /// Notified when the application makes a call.
+    pub(super) has_called: Notify,
     upstreams: Vec<String>,
     streamed: Vec<String>,
     state: Mutex<State>,
@@ -71,6 +87,10 @@ struct State {
     /// For how long `pending` was positive in this attempt, up to `changed`.
     waited: Duration,
     missing: Option<(String, Error)>,
+    /// The recorded hash for each call that another task made in the original.
+    aliases: BTreeMap<String, String>,
+    /// A GET that has gone direct, because the log did not have it.
+    cold_call: Option<String>,
     /// The calls that would repeat the failures of the last attempt.
     proposed_retry: Vec<CallId>,
     /// The number of decisions on a retry that this replica has followed.
@@ -93,13 +113,16 @@ struct Occurrences {
     made: u32,
     /// Set if the last of them has failed.
     failure: Option<FailedCall>,
+    /// The number of those that have no result yet, and their credentials.
+    pending: usize,
+    credentials: Option<String>,
 }
 
 /// A call that has no result yet.
 #[derive(Debug)]
 pub(super) struct PendingCall<'a> {
     pub(super) id: CallId,
-    pub(super) upstream: String,
+    pub(super) request: &'a RequestHash,
     is_streaming: AtomicBool,
     command: &'a CommandCalls,
 }
@@ -121,6 +144,14 @@ impl CommandCalls {
             has_hook: recording.has_hook,
             batches_notes: recording.batches_notes,
             is_proposed_by_class: recording.is_proposed_by_class,
+            records_all: recording.records_all,
+            routes: recording.routed.cloned().unwrap_or_default(),
+            delivery: if recording.records_all {
+                format!("{:08x}", random_id().as_fields().0)
+            } else {
+                String::new()
+            },
+            has_called: Notify::new(),
             upstreams: upstreams.to_vec(),
             streamed: streamed.to_vec(),
             state: Mutex::default(),
@@ -138,7 +169,8 @@ impl CommandCalls {
     }
 
     pub(crate) fn records(&self, upstream: &str) -> bool {
-        self.upstreams.iter().any(|recorded| recorded == upstream)
+        self.records_all && upstream == ANY_UPSTREAM
+            || self.upstreams.iter().any(|recorded| recorded == upstream)
     }
 
     /// The limit on the body of each response.
@@ -148,7 +180,7 @@ impl CommandCalls {
 
     /// Whether the streamed responses of `upstream` are recorded in pieces.
     pub(crate) fn streams(&self, upstream: &str) -> bool {
-        self.streamed.iter().any(|streamed| streamed == upstream)
+        upstream == ANY_UPSTREAM || self.streamed.iter().any(|streamed| streamed == upstream)
     }
 
     pub(super) fn set_handler(&self, handler: Option<Arc<dyn RunningHandler>>) {
@@ -160,13 +192,16 @@ impl CommandCalls {
         self.state.lock().handler.as_ref().is_some_and(|handler| handler.has_ended())
     }
 
-    pub(super) fn start(
-        &self,
-        RequestHash { upstream, hash }: RequestHash,
-    ) -> Result<PendingCall<'_>, Error> {
+    pub(super) fn start<'a>(&'a self, request: &'a RequestHash) -> Result<PendingCall<'a>, Error> {
         let mut state = self.state.lock();
         if state.started == MAX_CALLS {
             return Err(Error::TooMany);
+        }
+        let hash = state.aliases.get(&request.hash).unwrap_or(&request.hash).clone();
+        let equal = state.occurrences.get(&hash);
+        if equal.is_some_and(|equal| equal.pending > 0 && equal.credentials != request.credentials) {
+            state.missing = Some((format!("{} {}", name(request), Error::Ambiguous), Error::Ambiguous));
+            return Err(Error::Ambiguous);
         }
         if state.pending == 0 {
             state.changed = Some(Instant::now());
@@ -178,7 +213,41 @@ impl CommandCalls {
         occurrences.next += 1;
         occurrences.made = occurrences.made.max(occurrences.next);
         occurrences.failure = None;
-        Ok(PendingCall { id, upstream, is_streaming: AtomicBool::new(false), command: self })
+        occurrences.pending += 1;
+        occurrences.credentials.clone_from(&request.credentials);
+        self.has_called.notify_waiters();
+        Ok(PendingCall { id, request, is_streaming: AtomicBool::new(false), command: self })
+    }
+
+    /// The hash under which another task made the call `own`, if `recorded` shows exactly one such task.
+    pub(super) fn find_alias(&self, own: &str, recorded: &[CallId]) -> Option<String> {
+        let is_equal = |id: &&CallId| id.occurrence == 0 && lane::request(&id.hash) == lane::request(own);
+        let mut others = recorded.iter().filter(is_equal).filter(|id| id.hash == own || !self.has_made(id));
+        match (others.next(), others.next()) {
+            (Some(only), None) if only.hash != own => Some(only.hash.clone()),
+            _ => None,
+        }
+    }
+
+    /// Gives later calls with the hash `own` the responses of `recorded`. Returns `false` if it has an alias already.
+    pub(super) fn set_alias(&self, own: &str, recorded: String) -> bool {
+        let mut state = self.state.lock();
+        let is_new = !state.aliases.contains_key(own);
+        state.aliases.entry(own.to_owned()).or_insert(recorded);
+        is_new
+    }
+
+    pub(super) fn set_cold_call(&self, request: &RequestHash) {
+        self.state.lock().cold_call = Some(name(request));
+    }
+
+    pub(super) fn take_cold_call(&self) -> Option<String> {
+        self.state.lock().cold_call.take()
+    }
+
+    /// `what` says which call has no record, and why.
+    pub(super) fn set_missing(&self, what: String, error: Error) {
+        self.state.lock().missing = Some((what, error));
     }
 
     /// Prepares for another attempt at the command, which gets the same responses again. If the application has
@@ -249,7 +318,7 @@ impl CommandCalls {
         self.state.lock().has_live_calls
     }
 
-    /// The upstream of a call whose record this replica could not get, and why.
+    /// Describes a call whose record this replica could not get.
     pub(crate) fn take_missing(&self) -> Option<(String, Error)> {
         self.state.lock().missing.take()
     }
@@ -282,33 +351,37 @@ impl PendingCall<'_> {
         }
     }
 
-    pub(super) fn finish(self, result: Result<RecordedResponse, Error>) -> Result<RecordedResponse, Error> {
+    /// Notes whether the call has failed.
+    pub(super) fn finish(self, response: &RecordedResponse) {
+        let RequestHash { upstream, summary, .. } = self.request;
         let mut state = self.command.state.lock();
-        match &result {
-            Ok(response) => {
-                let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
-                if occurrences.next == self.id.occurrence + 1 {
-                    occurrences.failure = response.failure_status().map(|status| FailedCall {
-                        upstream: self.upstream.clone(),
-                        status,
-                        retry: CallId { occurrence: self.id.occurrence + 1, ..self.id.clone() },
-                    });
-                }
-            }
-            Err(error @ (Error::NotRecorded | Error::Trimmed)) => {
-                state.missing = Some((self.upstream.clone(), *error));
-            }
-            Err(Error::Ended | Error::TooMany | Error::TooLarge) => {}
+        let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
+        if occurrences.next == self.id.occurrence + 1 {
+            occurrences.failure = response.failure_status().map(|status| FailedCall {
+                upstream: match summary {
+                    Some(summary) if upstream == ANY_UPSTREAM => summary.service.clone(),
+                    _ => upstream.clone(),
+                },
+                status,
+                retry: CallId { occurrence: self.id.occurrence + 1, ..self.id.clone() },
+            });
         }
-        drop(state);
-        result
     }
+}
+
+/// Such as `the call POST https://bank.example/refunds`.
+pub(super) fn name(request: &RequestHash) -> String {
+    let line = request.summary.as_ref().map(RequestSummary::line);
+    format!("the call {}", line.unwrap_or_else(|| format!("to upstream {}", request.upstream)))
 }
 
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let mut state = self.command.state.lock();
         state.pending -= 1;
+        if let Some(occurrences) = state.occurrences.get_mut(&self.id.hash) {
+            occurrences.pending -= 1;
+        }
         state.streaming -= usize::from(*self.is_streaming.get_mut());
         if state.pending == 0
             && let Some(since) = state.changed.replace(Instant::now())

@@ -85,6 +85,10 @@ impl DeliveryCalls for RecordedDelivery {
         self.calls.in_delivery.lock().remove(&self.command.position);
     }
 
+    fn finish(&self) {
+        self.calls.check_cold_call(&self.command);
+    }
+
     fn extend(&self, handler: Arc<dyn RunningHandler>) {
         self.command.set_handler(Some(handler));
     }
@@ -115,9 +119,9 @@ impl DeliveryCalls for RecordedDelivery {
         if self.calls.interrupted.is_cancelled() {
             return Some(MissingCall::Lost(INTERRUPTED));
         }
-        self.command.take_missing().map(|(upstream, error)| match error {
+        self.command.take_missing().map(|(call, error)| match error {
             Error::Trimmed => MissingCall::Lost(TRIMMED),
-            _ => MissingCall::NotRecorded { upstream },
+            _ => MissingCall::NotRecorded { call },
         })
     }
 

@@ -20,6 +20,8 @@ use super::lookahead::{Lookahead, PinnedRecords};
 use super::outbox::{ENTRY_BYTES, ENTRY_CLAIMS, Outbox, RENEW_INTERVAL, Registration};
 use super::precedence::Precedence;
 use super::source::{Progress, UpstreamResponse, UpstreamStream};
+use crate::protocol::call_request::lane::{self, Basis};
+use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::records::{Claim, CommandRecords};
 use crate::protocol::calls::span::CallSpan;
@@ -68,12 +70,12 @@ impl<'a> Candidate<'a> {
     ) -> Self {
         // Not the pod's name, because a restarted sidecar must not mistake an earlier claim for its own.
         let caller = random_id().simple().to_string();
-        let claim = CallNote { position: command.position, id: id.clone(), caller, part: None };
+        let claim = CallNote::claim(command.position, id.clone(), caller);
         Self { lookahead, elections, command, records: lookahead.pin(command.position), claim }
     }
 
     /// Returns once the log shows that this candidate holds the claim. Something else must be reading the log.
-    pub(super) async fn win(&self) {
+    pub(super) async fn win(&self, request: Option<&RequestSummary>) {
         let CallNote { position, id, caller, .. } = &self.claim;
         // A replay finds the response before the log's end, and appends nothing.
         let _ = timeout(SILENCE, self.lookahead.reached_end(*position)).await;
@@ -89,7 +91,7 @@ impl<'a> Candidate<'a> {
             tokio::select! {
                 biased;
                 () = self.records.wait_for(changed) => {}
-                never = self.contend(claim.as_ref()) => match never {},
+                never = self.contend(claim.as_ref(), request) => match never {},
             }
         }
     }
@@ -113,7 +115,7 @@ impl<'a> Candidate<'a> {
                 return outbox.run(self.lookahead, agent).await;
             }
             sleep(RENEW_INTERVAL).await;
-            self.keep_claiming(RENEW_INTERVAL).await
+            self.keep_claiming(&self.claim, RENEW_INTERVAL).await
         };
         tokio::select! {
             biased;
@@ -126,7 +128,7 @@ impl<'a> Candidate<'a> {
     /// After [`Self::record`], challenges an agent whose stream came first, in case it falls silent.
     pub(super) async fn follow_rival(&self) -> Infallible {
         self.wait_for_rival().await;
-        self.win().await;
+        self.win(None).await;
         pending().await
     }
 
@@ -153,11 +155,11 @@ impl<'a> Candidate<'a> {
         pending().await
     }
 
-    async fn contend(&self, claim: Option<&Claim>) -> Infallible {
+    async fn contend(&self, claim: Option<&Claim>, request: Option<&RequestSummary>) -> Infallible {
         let precedence = &self.elections.precedence;
         let mut silent_since = None;
         match claim {
-            None => precedence.wait_for_turn(self.command.position, self.command.is_proposed_by_class).await,
+            None => return self.claim_first(request).await,
             // Its challenger has waited already.
             Some(Claim { challenged: Some(_), .. }) => {}
             Some(_) => {
@@ -172,7 +174,47 @@ impl<'a> Candidate<'a> {
                 let _ = timeout(RENEW_INTERVAL, self.challenge_later_calls(since)).await;
             }
         };
-        tokio::join!(biased; self.keep_claiming(SILENCE), challenging).0
+        tokio::join!(biased; self.keep_claiming(&self.claim, SILENCE), challenging).0
+    }
+
+    /// Claims a call that no agent has claimed.
+    async fn claim_first(&self, request: Option<&RequestSummary>) -> Infallible {
+        let precedence = &self.elections.precedence;
+        let mut note = CallNote { request: request.cloned().map(Box::new), ..self.claim.clone() };
+        loop {
+            if let Some(lane) = lane::of(&note.id.hash) {
+                note.basis = Some(self.wait_for_basis(lane).await);
+            }
+            let is_outdated = |records: &CommandRecords| {
+                let (lane, basis) = lane::of(&note.id.hash).zip(note.basis.as_ref())?;
+                (!records.lanes.is_current(lane, basis)).then_some(())
+            };
+            let claiming = async {
+                precedence.wait_for_turn(self.command.position, self.command.is_proposed_by_class).await;
+                precedence.defer_if_stopping().await;
+                self.keep_claiming(&note, SILENCE).await
+            };
+            tokio::select! {
+                biased;
+                () = self.records.wait_for(is_outdated) => {}
+                never = claiming => match never {},
+            }
+        }
+    }
+
+    /// Waits until this replica's application has made every call that is claimed in `lane`.
+    async fn wait_for_basis(&self, lane: &str) -> Basis {
+        let made = |records: &CommandRecords| {
+            let mut claimed = records.claimed().filter(|id| lane::of(&id.hash) == Some(lane));
+            claimed.all(|id| self.command.has_made(id)).then(|| records.lanes.len(lane))
+        };
+        loop {
+            let has_called = self.command.has_called.notified();
+            if let Some(made) = self.records.get(made) {
+                return Basis { delivery: self.command.delivery.clone(), made };
+            }
+            has_called.await;
+        }
     }
 
     async fn challenge_later_calls(&self, since: Position) {
@@ -186,16 +228,19 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    async fn keep_claiming(&self, interval: Duration) -> Infallible {
+    async fn keep_claiming(&self, claim: &CallNote, interval: Duration) -> Infallible {
         loop {
             // An append to a leader that is gone can hang for longer than the claim lasts.
-            let _ = tokio::join!(timeout(interval, self.append(None)), sleep(interval));
+            let _ = tokio::join!(timeout(interval, self.append(claim.clone())), sleep(interval));
         }
     }
 
     async fn append_stream(&self, mut stream: UpstreamStream, registration: &Registration<'_>) {
         let mut head = Some(stream.head.clone());
         let mut queued = 0;
+        if stream.head.is_quiet() {
+            registration.push(head.take().as_ref(), &[], None);
+        }
         let response = loop {
             tokio::select! {
                 biased;
@@ -229,7 +274,7 @@ impl<'a> Candidate<'a> {
             if self.command.batches_notes {
                 self.lookahead.append(agent, Content::CallBatch(vec![self.update(part)])).await;
             } else {
-                self.append(part).await;
+                self.append(CallNote { part, ..self.claim.clone() }).await;
             }
         }
     }
@@ -246,8 +291,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    async fn append(&self, part: Option<ResponsePart>) {
-        let note = CallNote { part, ..self.claim.clone() };
+    async fn append(&self, note: CallNote) {
         let content = match self.command.span {
             CallSpan::Handler => Content::HandlerCall(note),
             CallSpan::Response if self.command.has_key => Content::KeyedCall(note),

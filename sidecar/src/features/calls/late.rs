@@ -46,13 +46,22 @@ impl LateCalls {
         }
     }
 
+    pub(super) fn records(&self, upstream: &str) -> bool {
+        self.upstreams.iter().any(|recorded| recorded == upstream)
+    }
+
     /// Reports a late call, if `upstream` is recorded. Returns whether to refuse it.
     pub(super) fn report(&mut self, upstream: &str, command: Position) -> bool {
-        if !self.upstreams.iter().any(|recorded| recorded == upstream) {
+        if !self.records(upstream) {
             return false;
         }
         let is_refused =
             self.refused_from.is_some_and(|first| command >= first) && !self.detached.contains(&command);
+        self.report_call(&format!("upstream {upstream}"), command, is_refused);
+        is_refused
+    }
+
+    pub(super) fn report_call(&mut self, service: &str, command: Position, is_refused: bool) {
         let rest = if is_refused {
             format!("its handler had ended, so the call got status 409. {AWAIT_ADVICE}")
         } else {
@@ -62,8 +71,7 @@ impl LateCalls {
                 Capability::HandlerCalls.first_generator()
             )
         };
-        self.warn(format!("The command at position {command} called upstream {upstream} after {rest}"));
-        is_refused
+        self.warn(format!("The command at position {command} called {service} after {rest}"));
     }
 
     /// Reports a call that began in time, but had no response when its handler ended.

@@ -1,7 +1,7 @@
 //! Puts the renewals and the stream pieces of all the calls that this agent makes into shared entries.
 //!
-//! A stream's first piece and its end are sent at once. The pieces between them wait for the next batch, so that the
-//! number of entries follows time and not tokens. A piece also renews its call.
+//! A stream's first piece and its end are sent at once. So are the pieces between them, unless a batch is on its way or
+//! was sent a moment ago. The number of entries thus has a bound, however many tokens arrive. A piece also renews its call.
 //!
 //! The outbox has no task of its own. One of the calls appends for all, and another continues when that one ends. A batch
 //! that is interrupted by this is sent again, which is harmless because each piece has its offset.
@@ -21,7 +21,7 @@ use crate::protocol::note::{CallUpdate, Content, LastPiece, StreamPiece};
 
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest interval between two batches, unless one has a first or last piece, or is full.
-pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(4);
 /// Fits in a control entry after Base64 encoding.
 pub(super) const ENTRY_BYTES: usize = 180 << 10;
 /// What an update counts toward that limit, besides its head and data.

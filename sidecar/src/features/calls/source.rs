@@ -66,7 +66,7 @@ impl UpstreamStream {
         let (end, length) = loop {
             match self.chunks.next().await {
                 Some(Ok(chunk)) => self.body.push(&chunk),
-                Some(Err(failure)) if start == 0 => return Progress::End(failure),
+                Some(Err(failure)) if start == 0 && !self.head.is_quiet() => return Progress::End(failure),
                 // Half a line of JSON would fail in the client's parser, and hide the cause.
                 Some(Err(_)) => break (StreamEnd::Broken, start),
                 None => break (StreamEnd::Complete, self.body.len()),

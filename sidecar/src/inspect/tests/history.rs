@@ -66,7 +66,7 @@ impl History {
             .encode(RecordedResponse::whole(200, headers, body.into()).encode(&BufferPool::default()));
         let id = CallId { hash: hash.into(), occurrence: 0 };
         let part = Some(ResponsePart { index: 0, count: 1, data });
-        self.note("a", Content::KeyedCall(CallNote { position, id, caller: "pod".into(), part }));
+        self.note("a", Content::KeyedCall(CallNote { part, ..CallNote::claim(position, id, "pod".into()) }));
     }
 
     pub(super) fn sent(&mut self, sent: Sent) -> Position {

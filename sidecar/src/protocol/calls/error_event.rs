@@ -20,6 +20,7 @@ pub(crate) fn ends_with_error(unit: Unit, body: &[u8]) -> bool {
     match unit {
         // A line with more fields may be the result for one item of a batch whose other items have succeeded.
         Unit::Line => last.next().and_then(object).is_some_and(|line| line.len() == 1 && is_error(&line)),
+        Unit::Frame => false,
         Unit::Event => last.any(|line| {
             field(line, "event:") == Some(b"error")
                 || field(line, "data:").and_then(object).is_some_and(|data| is_error(&data))

@@ -183,6 +183,7 @@ impl Ledger {
 
     fn add_call(&mut self, note: CallNote, span: CallSpan, entry: &Entry) {
         self.added_bytes += note.part.as_ref().map_or(0, |part| part.data.len());
+        self.added_bytes += note.request.as_ref().map_or(0, |request| request.size());
         let buffers = self.buffers.clone();
         if let Some((_, records)) = self.concerned(note.position..=note.position, entry.position).next() {
             records.add_call(note, span, entry, &buffers);
@@ -226,7 +227,7 @@ impl Ledger {
     /// Shrinks the cache to the commands nearest to the last pinned one.
     fn evict(&mut self) {
         let cached = self.commands.iter().filter(|(command, _)| !self.pins.contains_key(*command));
-        let mut cached: Vec<_> = cached.map(|(command, records)| (*command, records.bytes)).collect();
+        let mut cached: Vec<_> = cached.map(|(command, records)| (*command, records.size())).collect();
         cached.sort_by_key(|(command, _)| command.0.abs_diff(self.last_pinned.0));
         let mut total = 0;
         for (command, bytes) in cached {
@@ -266,7 +267,7 @@ mod tests {
             count,
             data: BASE64_STANDARD.encode(data),
         });
-        Content::Call(CallNote { position, id: id(), caller: caller.into(), part })
+        Content::Call(CallNote { part, ..CallNote::claim(position, id(), caller.into()) })
     }
 
     fn history(last: Position) -> Content {

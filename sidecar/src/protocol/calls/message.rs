@@ -1,18 +1,16 @@
-//! What the log holds of a call: a hash of the request, and the whole response.
+//! What the log holds of a call's response.
 
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use decree_wire::position::{Incarnation, Position};
-use mime::{MULTIPART, Mime};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::error_event::ends_with_error;
 use super::stream::{StreamEnd, StreamHead, Unit};
+use crate::protocol::call_request::hash;
 use crate::protocol::note::CallId;
 use crate::util::buffer::{Buffer, BufferPool};
-use crate::util::multipart;
 
 /// Limit on the body of a recorded response.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -35,52 +33,11 @@ pub(crate) fn decoded_size(encoded: &[u8]) -> usize {
     usize::try_from(declared.unwrap_or_default()).unwrap_or(usize::MAX)
 }
 
-/// Identifies equal requests. Headers are left out, because clients put versions, timeouts and trace IDs there.
-#[derive(Clone, Debug)]
-pub(crate) struct RequestHash {
-    pub(crate) upstream: String,
-    pub(crate) hash: String,
-}
-
-impl RequestHash {
-    pub(crate) fn of(upstream: &str, method: &str, target: &str, body: &[u8]) -> Self {
-        let hash = hash([upstream.as_bytes(), method.as_bytes(), target.as_bytes(), body]);
-        Self { upstream: upstream.to_owned(), hash }
-    }
-
-    /// The hash of a multipart request without its boundary, which clients draw at random. `None` for other requests.
-    pub(crate) fn of_parts(
-        upstream: &str,
-        method: &str,
-        target: &str,
-        content_type: &str,
-        body: &[u8],
-    ) -> Option<Self> {
-        let media = content_type.parse::<Mime>().ok().filter(|media| media.type_() == MULTIPART)?;
-        let delimiter = multipart::delimiter(&media)?;
-        let mut start = 0;
-        let ends = multipart::offsets(body, delimiter.as_bytes()).chain([body.len()]);
-        let parts = ends.map(|end| &body[std::mem::replace(&mut start, end + delimiter.len())..end]);
-        let hash = hash([upstream, method, target].map(str::as_bytes).into_iter().chain(parts));
-        Some(Self { upstream: upstream.to_owned(), hash })
-    }
-}
-
 /// The `Idempotency-Key` of a call. Every agent of the class derives the same one.
 pub(crate) fn idempotency_key(epoch: &Incarnation, class: &str, position: Position, id: &CallId) -> String {
     let position = position.0.to_be_bytes();
     let occurrence = id.occurrence.to_be_bytes();
     hash([epoch.0.as_bytes(), class.as_bytes(), &position, id.hash.as_bytes(), &occurrence])
-}
-
-/// The first half of the SHA-256 of the length-prefixed fields, in hexadecimal.
-fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> String {
-    let mut hash = Sha256::new();
-    for field in fields {
-        hash.update((field.len() as u64).to_be_bytes());
-        hash.update(field);
-    }
-    format!("{:.32x}", hash.finalize())
 }
 
 /// The response to a call, or the sidecar's error in its place.
@@ -126,11 +83,15 @@ impl RecordedResponse {
         }
     }
 
-    fn has_error_event(&self) -> bool {
+    /// What the body consists of, also if it was recorded whole.
+    pub(crate) fn unit(&self) -> Option<Unit> {
         let content_type = self.headers.iter().find(|(name, _)| name == "content-type");
         let declared = content_type.and_then(|(_, value)| Unit::of_content_type(str::from_utf8(value).ok()?));
-        let unit = self.stream.map(|stream| stream.unit).or(declared);
-        self.end() == StreamEnd::Complete && unit.is_some_and(|unit| ends_with_error(unit, &self.body))
+        self.stream.map(|stream| stream.unit).or(declared)
+    }
+
+    fn has_error_event(&self) -> bool {
+        self.end() == StreamEnd::Complete && self.unit().is_some_and(|unit| ends_with_error(unit, &self.body))
     }
 
     pub(crate) fn encode(&self, buffers: &BufferPool) -> Bytes {
@@ -196,14 +157,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_of_a_request_is_stable() {
-        assert_eq!(
-            RequestHash::of("llm", "POST", "/chat?a=1", b"{}").hash,
-            "0285e7c647a7f06bcd8891ce24cc0334"
-        );
-    }
-
-    #[test]
     fn the_encoding_of_a_response_is_stable() {
         let response = RecordedResponse::whole(200, vec![("a".into(), "b".into())], "hi".into());
         let stored = zstd::bulk::compress(b"\xc8\x01\x01\x01a\x01b\x02hi", 3).unwrap();
@@ -257,23 +210,6 @@ mod tests {
                 RecordedResponse::decode(b"", &BufferPool::default()),
                 RecordedResponse::decode(&oversized.encode(&BufferPool::default()), &BufferPool::default())
             ],
-            [None, None]
-        );
-    }
-
-    #[test]
-    fn the_hash_of_an_upload_is_stable_and_covers_all_but_its_boundary() {
-        let hash = |content_type: &str, boundary: &str, part: &str| {
-            let body = format!("--{boundary}\r\n\r\n{part}\r\n--{boundary}--\r\n");
-            RequestHash::of_parts("llm", "POST", "/", content_type, body.as_bytes())
-                .map(|request| request.hash)
-        };
-        let original = hash("multipart/form-data; boundary=a", "a", "one --a");
-        assert_eq!(original.as_deref(), Some("7ffd07f7f5f18767e681d0a06480c732"));
-        assert_eq!(hash("Multipart/Form-Data; Boundary=\"--b:c\"", "--b:c", "one --a"), original);
-        assert_ne!(hash("multipart/form-data; boundary=b", "b", "one --b"), original);
-        assert_eq!(
-            ["multipart/form-data", "text/plain; boundary=a"].map(|media| hash(media, "a", "")),
             [None, None]
         );
     }

@@ -22,6 +22,8 @@ use decree_wire::position::Position;
 use super::message::{MAX_RESPONSE_BYTES, encode_stream};
 use super::span::CallSpan;
 use super::stream::{StreamEnd, StreamHead};
+use crate::protocol::call_request::lane::{self, Lanes};
+use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::note::{CallId, CallNote, CallUpdate, LastPiece, ResponsePart, StreamPiece, StreamStop};
 use crate::util::buffer::{Buffer, BufferPool};
 
@@ -85,6 +87,8 @@ pub(crate) struct CommandRecords {
     /// Where its response is stopped, or `Some(None)` once an agent has read it to its end.
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
+    pub(crate) lanes: Lanes,
+    pub(crate) requests: BTreeMap<CallId, RequestSummary>,
     /// Its calls were claimed with this span.
     span: CallSpan,
     /// The number of parts and their data, for each incomplete response and its caller.
@@ -124,6 +128,11 @@ impl CommandRecords {
 
     pub(crate) fn claim(&self, id: &CallId) -> Option<&Claim> {
         self.claims.get(id)
+    }
+
+    /// The memory that the records take, without a fixed part.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes + self.requests.values().map(RequestSummary::size).sum::<usize>()
     }
 
     /// The calls that some agent has begun.
@@ -172,7 +181,7 @@ impl CommandRecords {
 
     pub(crate) fn add_call(
         &mut self,
-        CallNote { id, caller, part, .. }: CallNote,
+        CallNote { id, caller, part, basis, request, .. }: CallNote,
         span: CallSpan,
         entry: &Entry,
         buffers: &BufferPool,
@@ -182,7 +191,15 @@ impl CommandRecords {
         match part {
             _ if self.is_closed(span) || self.responses.contains_key(&id) => {}
             Some(part) => self.add_part(id, caller, part, OLD_MAX_COMMAND_BYTES, buffers),
-            None => self.add_claim(id, caller, entry),
+            None if self.claims.contains_key(&id) => self.add_claim(id, caller, entry),
+            None => {
+                if lane::of(&id.hash)
+                    .is_none_or(|lane| basis.is_some_and(|basis| self.lanes.admit(lane, basis)))
+                {
+                    self.requests.extend(request.map(|request| (id.clone(), *request)));
+                    self.grant(id, caller, entry.position);
+                }
+            }
         }
     }
 

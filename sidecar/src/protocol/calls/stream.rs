@@ -5,11 +5,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use decree_wire::hook::QUIET_HEADER;
 use serde::{Deserialize, Serialize};
 
 /// Limit on an encoded [`StreamHead`], which must fit in one entry. A response with a larger one is recorded whole.
 pub(crate) const MAX_HEAD_BYTES: usize = 32 << 10;
 
+/// The shortest frame: its two lengths and two checksums.
+const MIN_FRAME_BYTES: usize = 16;
 const LINE_TYPES: [&str; 8] = [
     "application/json-lines",
     "application/jsonl",
@@ -28,16 +31,19 @@ pub(crate) enum Unit {
     Event,
     /// Ends after LF.
     Line,
+    /// Begins with its length, as AWS sends it. From generator 8.
+    Frame,
 }
 
 impl Unit {
     /// `None` if a response with this `Content-Type` is not a stream.
     pub(crate) fn of_content_type(content_type: &str) -> Option<Self> {
         let media = content_type.split(';').next()?.trim().to_ascii_lowercase();
-        if media == "text/event-stream" {
-            return Some(Self::Event);
+        match media.as_str() {
+            "text/event-stream" => Some(Self::Event),
+            "application/vnd.amazon.eventstream" => Some(Self::Frame),
+            media => LINE_TYPES.contains(&media).then_some(Self::Line),
         }
-        LINE_TYPES.contains(&media.as_str()).then_some(Self::Line)
     }
 
     /// The value of the header `decree-stream`.
@@ -45,13 +51,15 @@ impl Unit {
         match self {
             Self::Event => "events",
             Self::Line => "lines",
+            Self::Frame => "frames",
         }
     }
 
-    fn is_complete(self, unit: &[u8]) -> bool {
+    /// Whether `text` is a whole event or line.
+    fn is_complete(self, text: &[u8]) -> bool {
         match self {
-            Self::Event => unit.ends_with(b"\n\n") || unit.ends_with(b"\n\r\n"),
-            Self::Line => unit.ends_with(b"\n"),
+            Self::Event => text.ends_with(b"\n\n") || text.ends_with(b"\n\r\n"),
+            _ => text.ends_with(b"\n"),
         }
     }
 }
@@ -84,6 +92,11 @@ pub(crate) struct StreamHead {
 }
 
 impl StreamHead {
+    /// Whether it is committed without waiting for the first unit, and its reads are not ordered.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.headers.iter().any(|(name, _)| name == QUIET_HEADER)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         // This cannot fail on bytes in memory.
         postcard::to_stdvec(self).unwrap_or_default()
@@ -114,6 +127,11 @@ impl Splitter {
 
     /// The next complete unit. `body` must begin with the one that was passed before.
     pub(crate) fn next_unit(&mut self, body: &[u8]) -> Option<Range<usize>> {
+        if self.unit == Unit::Frame {
+            let length = u32::from_be_bytes(*body[self.start..].first_chunk()?) as usize;
+            let end = self.start + length.max(MIN_FRAME_BYTES);
+            return if end <= body.len() { self.take_until(end) } else { None };
+        }
         while self.scanned < body.len() {
             let line_feed = body[self.scanned..].iter().position(|byte| *byte == b'\n');
             self.scanned = line_feed.map_or(body.len(), |offset| self.scanned + offset + 1);
@@ -169,5 +187,17 @@ mod tests {
         let head = StreamHead { status: 200, headers: vec![("a".into(), "b".into())], unit: Unit::Line };
         assert_eq!(head.encode(), b"\xc8\x01\x01\x01a\x01b\x01");
         assert_eq!(StreamHead::decode(&head.encode()), Some(head));
+    }
+
+    #[test]
+    fn a_frame_ends_after_its_length() {
+        let frame =
+            |length: u8| [&[0, 0, 0, length][..], &vec![b'\n'; usize::from(length.max(16)) - 4]].concat();
+        let body = [frame(20), frame(0), frame(30)].concat();
+        let mut splitter = Splitter::new(Unit::Frame);
+        let units: Vec<_> =
+            (0..body.len()).filter_map(|arrived| splitter.next_unit(&body[..arrived])).collect();
+        assert_eq!(units, [0..20, 20..36]);
+        assert_eq!(splitter.next_unit(&body), Some(36..66));
     }
 }

@@ -8,12 +8,14 @@ use super::ledger::Ledger;
 use super::records::Lookup;
 use super::retry;
 use super::span::CallSpan;
+use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::note::{CallId, Content, Note};
 use crate::util::buffer::BufferPool;
 
 #[derive(Debug)]
 pub(crate) struct LoggedCall {
     pub(crate) id: CallId,
+    pub(crate) request: Option<RequestSummary>,
     /// The log time of its first note.
     pub(crate) started: i64,
     /// The log time at which the response was complete, and its encoding.
@@ -48,15 +50,18 @@ impl Transcript {
             return;
         }
         self.ledger.observe(entry, &self.class);
+        let Some(records) = self.ledger.records(self.command) else { return };
         if let Some(Content::Call(note) | Content::KeyedCall(note) | Content::HandlerCall(note)) =
             Note::read(&entry.body, &self.class).map(|note| note.content)
             && note.position == self.command
             && !retry::is_decision(&note.id)
+            // The claim of a replica whose calls differ does not count.
+            && (note.basis.is_none() || records.claim(&note.id).is_some())
             && self.calls.iter().all(|call| call.id != note.id)
         {
-            self.calls.push(LoggedCall { id: note.id, started: entry.log_time, response: None });
+            let request = records.requests.get(&note.id).cloned();
+            self.calls.push(LoggedCall { id: note.id, request, started: entry.log_time, response: None });
         }
-        let Some(records) = self.ledger.records(self.command) else { return };
         // A stream also ends with a batch, or with its command.
         for call in self.calls.iter_mut().filter(|call| call.response.is_none()) {
             if let Lookup::Response(encoded) = records.look_up(&call.id, self.span) {

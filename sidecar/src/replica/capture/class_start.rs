@@ -126,6 +126,7 @@ fn empty_at(last: LastEntry, state: &LogState) -> Values {
         log_time: state.log_time,
         chain: Chain::default(),
         floor: state.floor,
+        call_entries: state.call_entries.clone(),
         kept: Retained { from: last.position.next(), ..Retained::default() },
         settings: state.settings.log.clone(),
         // The time of the last record depends on which duplicates a class has recognized.

@@ -225,8 +225,8 @@ fn stream_stop(position: Position, records: &dyn CallRecords) -> Result<Option<S
 /// The recorded calls of a command. Their responses may lie after the snapshot.
 fn stored_calls(entry: &Decided, records: &dyn CallRecords) -> Result<StoredCalls, Error> {
     let position = entry.position();
-    let upstreams = entry.settings.class.extensions.recorded.clone();
-    if upstreams.is_empty() {
+    let class = &entry.settings.class.extensions;
+    if !class.records_calls() {
         return Ok(StoredCalls::default());
     }
     let span = CallSpan::of_class(&entry.settings.class);
@@ -234,7 +234,8 @@ fn stored_calls(entry: &Decided, records: &dyn CallRecords) -> Result<StoredCall
     let missing =
         || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
     let responses = found.and_then(Result::ok).flatten().ok_or_else(missing)?;
-    Ok(StoredCalls { upstreams, responses, routed: entry.settings.class.extensions.routed.clone() })
+    let direct = class.deterministic.as_ref().map(|hook| hook.direct.clone()).unwrap_or_default();
+    Ok(StoredCalls { upstreams: class.recorded.clone(), responses, routed: class.routed.clone(), direct })
 }
 
 /// The status of a command's response, if the application aborted it. The notes lie where recorded calls would.

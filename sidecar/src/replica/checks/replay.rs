@@ -101,7 +101,7 @@ impl Observer for ReplayCheck {
             if entry.settings.class.treatment(delivery.command).digest != DigestOf::None {
                 add(if applied.is_redelivery { UNCHECKED } else { outcome.status }, &request);
                 self.history.write().set_response(position, applied.response);
-            } else if !entry.settings.class.extensions.recorded.is_empty() {
+            } else if entry.settings.class.extensions.records_calls() {
                 // Its history record keeps a replay from making new calls.
                 add(UNCHECKED, &String::new);
             }
@@ -217,7 +217,7 @@ impl ReplayCheck {
                 }
                 Some(_) => {}
                 // The history would not show that another agent has applied it.
-                None if !is_compared && class.extensions.recorded.is_empty() => return false,
+                None if !is_compared && !class.extensions.records_calls() => return false,
                 None => _ = lacking.insert(entry.position()),
             }
         }

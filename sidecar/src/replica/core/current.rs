@@ -29,6 +29,7 @@ impl Current {
         LogState {
             log_time: self.checkpoint.log_time,
             floor: self.checkpoint.floor,
+            call_entries: self.checkpoint.call_entries.clone(),
             settings: Arc::clone(&self.settings),
             totals: Arc::clone(&self.totals),
             schedules: Arc::clone(&self.schedules),

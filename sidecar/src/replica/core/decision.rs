@@ -23,6 +23,7 @@ use super::step::{self, Action, Context};
 use super::totals::{self, AppliedTotals};
 use crate::app::Delivery;
 use crate::log::{EntryFingerprint, StoredEntry};
+use crate::protocol::call_entries::CallEntries;
 use crate::protocol::calls::Recording;
 use crate::protocol::note::Note;
 use crate::protocol::subscriptions::ledger::Ledger;
@@ -84,6 +85,7 @@ pub(crate) struct LogState {
     pub(crate) log_time: i64,
     /// The start of the deduplication window.
     pub(crate) floor: Position,
+    pub(crate) call_entries: CallEntries,
     pub(crate) settings: Arc<ActiveSettings>,
     pub(crate) totals: Arc<AppliedTotals>,
     pub(crate) schedules: Arc<ActiveSchedules>,
@@ -96,6 +98,7 @@ impl LogState {
         Self {
             log_time: 0,
             floor: Position(0),
+            call_entries: CallEntries::default(),
             settings,
             totals: Arc::default(),
             schedules: Arc::default(),
@@ -137,6 +140,9 @@ pub(crate) struct Decided {
     pub(crate) log_time: i64,
     /// The start of the deduplication window after the entry.
     pub(crate) floor: Position,
+    pub(crate) call_entries: CallEntries,
+    /// It is a note about recorded calls.
+    pub(super) is_call: bool,
     /// The settings in effect before the entry.
     pub(crate) settings: Arc<ActiveSettings>,
     /// The settings that take effect with it.
@@ -222,6 +228,7 @@ impl Decided {
         Recording {
             upstreams: &self.settings.class.extensions.recorded,
             routed: Some(&self.settings.class.extensions.routed),
+            direct: self.settings.class.extensions.deterministic.as_ref().map(|hook| &hook.direct),
             streamed: &self.settings.class.extensions.streamed,
             normalizes: self.settings.log.has(LogCapability::NormalizedCalls),
             batches_notes: self.settings.log.has(LogCapability::BatchedCallNotes),
@@ -338,7 +345,10 @@ impl Decider {
 
         let settings = Arc::clone(&self.state.settings);
         self.state.log_time = self.state.log_time.max(input.entry.log_time);
-        self.state.floor = self.state.floor.max(settings.log.window_start(position));
+        let is_call = Note::is_about_calls(&input.entry.body);
+        let is_uncounted = is_call && settings.log.has(LogCapability::UncountedCalls);
+        let start = self.state.call_entries.advance(position, is_uncounted, &settings.log);
+        self.state.floor = self.state.floor.max(start);
         let is_proposed_by_class = matches!(&input.entry.body,
             Body::Command(command) if command.proposing_class() == Some(self.role.class.as_str()));
         let is_addressed = self.take_address(&mut input.entry.body);
@@ -394,6 +404,8 @@ impl Decider {
             no_key: key.and_then(Result::err),
             log_time,
             floor,
+            call_entries: self.state.call_entries.clone(),
+            is_call,
             settings,
             new_settings,
             totals,
@@ -491,6 +503,7 @@ impl Decider {
             incarnation: original_epoch(&self.role.lineage, &self.state.settings, position),
             replicates: self.role.replicates,
             floor: self.state.floor,
+            call_entries: self.state.call_entries.count(),
             settings: &self.state.settings.log,
             shared: &self.state.settings.engine,
         }

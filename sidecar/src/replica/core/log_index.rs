@@ -70,6 +70,7 @@ impl LogIndex {
         latest.next = entry.position().next();
         state.log_time = entry.log_time;
         state.floor = entry.floor;
+        state.call_entries.clone_from(&entry.call_entries);
         if let Some(settings) = &entry.new_settings {
             state.settings = Arc::clone(settings);
         }

@@ -50,7 +50,10 @@ pub(super) mod state;
 #[cfg(test)]
 mod tests;
 
-use state::Overlap;
+use state::{Overlap, size};
+
+/// The length of the queue from which entries of recorded calls replace each other.
+const REPLACE_FROM: usize = 1024;
 
 /// Whether the application must have finished every earlier command at `entry`, and begun no later one.
 fn needs_quiet_point(entry: &Decided, overlap: &Overlap, conditions: &Conditions<'_>) -> bool {
@@ -79,6 +82,25 @@ impl Core {
     /// Takes the number of [extra commands](crate::scale) that this replica may overlap.
     pub(crate) fn set_extra_commands(&mut self, extra: usize) {
         self.overlap.extra = extra;
+    }
+
+    /// In a long queue, lets `next` take the place of the last entry if both are about recorded calls. The replica does
+    /// nothing with those, so they must not count toward how far it may run ahead.
+    pub(super) fn replace_call_entry(&mut self, next: &mut Decided) {
+        // A running command shows that a step has told the core about the replay's target.
+        if !next.is_call || self.queue.len() < REPLACE_FROM || self.overlap.running == 0 {
+            return;
+        }
+        let is_replaceable = |last: &mut Arc<Decided>| {
+            last.is_call
+                && last.schedules.is_none()
+                && last.subscriptions.is_none()
+                && Some(last.position()) != self.replay_target
+        };
+        let Some(last) = self.queue.pop_back_if(is_replaceable) else { return };
+        self.overlap.scheduled = self.overlap.scheduled.min(self.queue.len());
+        self.overlap.bytes -= size(&last);
+        next.removed_bytes += last.removed_bytes + size(&last) as usize;
     }
 
     /// Whether later commands are held back, because a snapshot waits for the running ones.

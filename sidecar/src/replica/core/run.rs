@@ -62,7 +62,7 @@ impl Conditions<'_> {
                 // A request's rule may set a retry policy of its own.
                 let has_rules = !class.rules.is_empty() || !class.idempotent_rules.is_empty();
                 // Replicas form different batches, so a recorded call must belong to a single command.
-                let may_call = entry.is_delivered() && !class.extensions.recorded.is_empty();
+                let may_call = entry.is_delivered() && class.extensions.records_calls();
                 !(command.is_totals() || may_call || has_rules && command.request.is_some())
             }
             Body::Void(_) | Body::Control(Control::Barrier(_)) => true,

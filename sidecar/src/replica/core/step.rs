@@ -45,6 +45,8 @@ pub(super) struct Context<'a> {
     pub(super) replicates: bool,
     /// Identities before this position are forgotten, even if the window has since grown.
     pub(super) floor: Position,
+    /// The entries in the window that do not count toward its length.
+    pub(super) call_entries: u64,
     /// The settings in effect at the entry's position.
     pub(super) settings: &'a Settings,
     pub(super) shared: &'a EngineSettings,
@@ -171,7 +173,7 @@ fn admit_command(command: &Command, position: Position, context: Context<'_>) ->
         ));
     }
     if let Some(head) = command.head
-        && (head < context.floor || head < context.settings.window_start(position))
+        && (head < context.floor || head < context.settings.window_start(position, context.call_entries))
     {
         return Action::Void(format!(
             "the command was accepted at head {head} but ordered more than {window} positions later, \
@@ -229,6 +231,7 @@ mod tests {
             incarnation: &incarnation,
             replicates,
             floor: Position(0),
+            call_entries: 0,
             settings: &settings,
         };
         let entry = Entry { position: Position(100), log_time: 0, body };
@@ -320,6 +323,7 @@ mod tests {
                 incarnation: &incarnation,
                 replicates: false,
                 floor: Position(0),
+                call_entries: 0,
                 settings: &settings,
             };
             match adopt_settings(&Settings { events: written, ..settings.clone() }, Position(100), context) {

@@ -3,11 +3,13 @@
 use std::slice;
 use std::time::Duration;
 
+use decree_wire::hook::Capability;
 use decree_wire::key::Key;
 use decree_wire::position::Position;
 use futures::future::OptionFuture;
 use tokio::time::Instant;
 
+use super::blocked;
 use super::lane::Lane;
 use crate::app::classify::Disposition;
 use crate::app::instance::InstanceId;
@@ -81,8 +83,11 @@ impl Lane {
         recording: Recording<'a>,
     ) -> PendingCommand<'a> {
         let span = CallSpan::of_command(delivery.command);
-        let has_hook = generator(delivery.command).is_some();
-        let recording = Recording { span, has_hook, is_detached: policy.is_detached, ..recording };
+        let generator = generator(delivery.command);
+        let has_hook = generator.is_some();
+        let records_all = generator.is_some_and(|generator| Capability::AllCalls.is_in(generator));
+        let recording =
+            Recording { span, has_hook, records_all, is_detached: policy.is_detached, ..recording };
         PendingCommand {
             delivery,
             policy,
@@ -130,28 +135,40 @@ impl Lane {
         let took = sent.elapsed();
         self.report.set_working(false);
 
+        let is_blocked = self.is_blocked(command, &response, took);
         if let Ok(outcome) = &response
             && outcome.is_aborted()
         {
             let status = outcome.status;
             let has_final_status =
-                command.policy.classify(self.mode, Ok(status), took) == Disposition::Outcome;
+                is_blocked || command.policy.classify(self.mode, Ok(status), took) == Disposition::Outcome;
             if !has_final_status || !self.is_abort_final(command, instance, status).await {
                 let why = format!("the response with status {status} was aborted");
                 response = Err(DeliveryError::Lost(why));
             }
+        } else if is_blocked && response.is_err() && self.survives(instance).await {
+            response = Ok(blocked::outcome());
         }
+        let is_blocked = is_blocked && response.is_ok();
         let is_credential_race =
             matches!(response, Ok(Outcome { status: 401, .. })) && self.is_credential_race(command, instance);
         let status = response.as_ref().map(|outcome| outcome.status);
-        let is_final =
-            command.policy.classify(self.mode, status, took) == Disposition::Outcome && !is_credential_race;
+        let is_outcome =
+            is_blocked || command.policy.classify(self.mode, status, took) == Disposition::Outcome;
+        let is_final = is_outcome && !is_credential_race;
         // A wrong outcome must not be recorded while its handler goes on.
         self.check_calls(command)?;
         self.track_handler(command, &label, status.ok(), is_final);
-        let calls = self.end_calls(command, response.is_ok())?;
+        let calls = self.end_calls(command, response.is_ok(), is_final)?;
         let took = calls.unexplained(took);
-        Ok(Attempt { response, took, failed_call: calls.failure, is_rejected_batch, is_credential_race })
+        Ok(Attempt {
+            response,
+            took,
+            failed_call: calls.failure,
+            is_rejected_batch,
+            is_credential_race,
+            is_blocked,
+        })
     }
 
     /// Sends one command. Also returns whether the response rejects the batch that contains it.
@@ -180,9 +197,17 @@ impl Lane {
     }
 
     /// Ends the calls of an attempt, unless its handler has taken them over.
-    fn end_calls(&self, command: &PendingCommand<'_>, has_responded: bool) -> Result<AttemptCalls, Halt> {
+    fn end_calls(
+        &self,
+        command: &PendingCommand<'_>,
+        has_responded: bool,
+        is_final: bool,
+    ) -> Result<AttemptCalls, Halt> {
         let Some(calls) = &command.calls else { return Ok(AttemptCalls::default()) };
         calls.close();
+        if is_final {
+            calls.finish();
+        }
         self.check_calls(command)?;
         Ok(calls.end_attempt(has_responded))
     }
@@ -191,9 +216,9 @@ impl Lane {
     fn check_calls(&self, command: &PendingCommand<'_>) -> Result<(), Halt> {
         match command.calls.as_ref().and_then(|calls| calls.take_missing()) {
             Some(MissingCall::Lost(why)) => return Err(self.lose_state(why)),
-            Some(MissingCall::NotRecorded { upstream }) => {
+            Some(MissingCall::NotRecorded { call }) => {
                 let request = diagnosis::describe(command.delivery.command);
-                self.report.call_not_recorded(command.position(), &request, &upstream);
+                self.report.call_not_recorded(command.position(), &request, &call);
             }
             None => {}
         }

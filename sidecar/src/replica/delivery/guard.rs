@@ -98,9 +98,7 @@ impl Lane {
     pub(super) fn guard(&self, command: &mut PendingCommand<'_>, instance: &InstanceId) -> String {
         if let Some((worker, generator)) = self.hook_for(command) {
             worker.clock().start(generator, command.delivery.place.log_time);
-            if let Some(routes) = command.recording.routed.filter(|routes| !routes.is_empty()) {
-                worker.route(command.position(), routes);
-            }
+            worker.route(command.position(), command.recording);
         }
         let Some(worker) = self.worker_for(command) else { return String::new() };
         let position = command.position();

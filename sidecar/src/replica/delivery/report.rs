@@ -83,8 +83,8 @@ impl Reporter {
         self.status.lock().in_flight = None;
     }
 
-    pub(crate) fn call_not_recorded(&self, position: Position, request: &str, upstream: &str) {
-        let suspicion = diagnosis::call_not_recorded(position, request, upstream);
+    pub(crate) fn call_not_recorded(&self, position: Position, request: &str, call: &str) {
+        let suspicion = diagnosis::call_not_recorded(position, request, call);
         self.findings.update(|findings| findings.suspect(suspicion));
     }
 

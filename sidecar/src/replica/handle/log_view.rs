@@ -43,7 +43,7 @@ impl LogView<'_> {
 
     /// Whether the class records calls at the replica's position. Each command is then delivered alone.
     pub(crate) fn records_calls(&self) -> bool {
-        self.settings().is_some_and(|settings| !settings.class.extensions.recorded.is_empty())
+        self.settings().is_some_and(|settings| settings.class.extensions.records_calls())
     }
 
     /// The key of a command, and how many commands may overlap, by the settings at the replica's position.

@@ -1,30 +1,50 @@
 //! Finds the positions at which an identity may be, in about 3.5 bytes of memory for each position.
 //!
 //! Most identities are new, and a Bloom filter rules them out. For the rest, two bytes of each position's hash leave a
-//! few candidates, which the caller confirms on disk.
-
-use std::collections::BTreeMap;
+//! few candidates, which the caller confirms on disk. A long run of positions without an identity takes no memory, because
+//! the entries of recorded calls can make the window many times longer.
 
 use decree_wire::position::Position;
 use fastbloom::BloomFilter;
 
 use crate::replica::core::identity::IdentityKey;
 
-/// Positions per filter. Each filter takes 192 KiB and has a false positive rate of 0.3%.
+/// Tags per filter. Each filter takes 192 KiB and has a false positive rate of 0.3%.
 const PART_POSITIONS: usize = 1 << 17;
 const FILTER_BITS: usize = 12 * PART_POSITIONS;
 /// Tags are searched in chunks of this size, because `contains` is vectorized and `position` is not.
 const SCAN_CHUNK: usize = 256;
+/// A longer gap between two identities starts a new run.
+const MAX_GAP: u64 = 8;
 
-/// The parts of the index, by their first position.
 #[derive(Debug, Default)]
-pub(super) struct IdentityIndex(BTreeMap<u64, Part>);
+pub(super) struct IdentityIndex(Vec<Part>);
 
 #[derive(Debug)]
 struct Part {
     filter: BloomFilter,
-    /// By position. Zero where there is no identity.
+    /// By position within each run. Zero where there is no identity.
     tags: Vec<u16>,
+    /// The index of each run's first tag, and its position.
+    runs: Vec<(usize, u64)>,
+    highest: u64,
+}
+
+impl Part {
+    fn position(&self, index: usize) -> u64 {
+        let (start, first) = self.runs[self.runs.partition_point(|(start, _)| *start <= index) - 1];
+        first + (index - start) as u64
+    }
+
+    fn push(&mut self, position: u64, tag: u16) {
+        let next = self.runs.last().map(|(start, first)| first + (self.tags.len() - start) as u64);
+        match next.and_then(|next| position.checked_sub(next)) {
+            Some(gap @ ..=MAX_GAP) => self.tags.resize(self.tags.len() + gap as usize, 0),
+            _ => self.runs.push((self.tags.len(), position)),
+        }
+        self.tags.push(tag);
+        self.highest = self.highest.max(position);
+    }
 }
 
 /// The hash for the filter, and the tag. The key is a SHA-256, so its bytes need no further hashing.
@@ -33,40 +53,47 @@ fn split(&IdentityKey([a, b, c, d, e, f, g, h, i, j, ..]): &IdentityKey) -> (u64
 }
 
 impl IdentityIndex {
-    pub(super) fn insert(&mut self, key: &IdentityKey, Position(position): Position) {
+    pub(super) fn insert(&mut self, key: &IdentityKey, position: Position) {
+        if self.0.iter().any(|part| part.highest >= position.0) && self.candidates(key).contains(&position) {
+            return;
+        }
+        if self.0.last().is_none_or(|part| part.tags.len() >= PART_POSITIONS) {
+            self.0.push(Part {
+                filter: BloomFilter::with_num_bits(FILTER_BITS).expected_items(PART_POSITIONS),
+                tags: Vec::with_capacity(PART_POSITIONS + MAX_GAP as usize),
+                runs: Vec::new(),
+                highest: 0,
+            });
+        }
+        let Some(part) = self.0.last_mut() else { return };
         let (hash, tag) = split(key);
-        let slot = (position % PART_POSITIONS as u64) as usize;
-        let Part { filter, tags } = self.0.entry(position - slot as u64).or_insert_with(|| Part {
-            filter: BloomFilter::with_num_bits(FILTER_BITS).expected_items(PART_POSITIONS),
-            tags: Vec::with_capacity(PART_POSITIONS),
-        });
-        filter.insert_hash(hash);
-        tags.resize(tags.len().max(slot + 1), 0);
-        tags[slot] = tag;
+        part.filter.insert_hash(hash);
+        part.push(position.0, tag);
     }
 
     pub(super) fn may_contain(&self, key: &IdentityKey) -> bool {
-        self.0.values().any(|part| part.filter.contains_hash(split(key).0))
+        self.0.iter().any(|part| part.filter.contains_hash(split(key).0))
     }
 
     /// Every position of the identity and a few others, in order.
     pub(super) fn candidates(&self, key: &IdentityKey) -> Vec<Position> {
         let (hash, tag) = split(key);
         let mut found = Vec::new();
-        for (first, part) in self.0.iter().filter(|(_, part)| part.filter.contains_hash(hash)) {
+        for part in self.0.iter().filter(|part| part.filter.contains_hash(hash)) {
             for (chunk, tags) in
                 part.tags.chunks(SCAN_CHUNK).enumerate().filter(|(_, tags)| tags.contains(&tag))
             {
-                let slots = (chunk * SCAN_CHUNK..).zip(tags).filter(|(_, other)| **other == tag);
-                found.extend(slots.map(|(slot, _)| Position(first + slot as u64)));
+                let indexes = (chunk * SCAN_CHUNK..).zip(tags).filter(|(_, other)| **other == tag);
+                found.extend(indexes.map(|(index, _)| Position(part.position(index))));
             }
         }
+        found.sort_unstable();
         found
     }
 
     /// Drops the parts that cover only positions before `floor`.
     pub(super) fn forget_before(&mut self, Position(floor): Position) {
-        self.0.retain(|first, _| floor.saturating_sub(*first) < PART_POSITIONS as u64);
+        self.0.retain(|part| part.highest >= floor);
     }
 }
 
@@ -99,5 +126,18 @@ mod tests {
         let others = (0..10_000).filter(|n| index.may_contain(&key(end + n))).count();
         assert!(others < 300, "{others} false positives in 10,000");
         assert_eq!(index.0.len(), 4, "expired parts are dropped");
+    }
+
+    #[test]
+    fn gaps_and_repeated_rows_take_no_room() {
+        let mut index = IdentityIndex::default();
+        let position = |n: u64| Position(n * n * 10);
+        for n in (0..2000).chain(0..2000) {
+            index.insert(&key(n), position(n));
+        }
+        index.insert(&key(2000), Position(5));
+        assert!((0..2000).all(|n| index.candidates(&key(n)).contains(&position(n))));
+        assert!(index.candidates(&key(2000)).contains(&Position(5)));
+        assert_eq!((index.0.len(), index.0[0].tags.len()), (1, 2001));
     }
 }

@@ -64,6 +64,7 @@ impl Journal {
             count += 1;
             checkpoint.kept = kept;
             checkpoint.floor = entry.floor;
+            checkpoint.call_entries.clone_from(&entry.call_entries);
             if let Some((head, body)) = &result {
                 batch.insert_parts(entry.position(), head, body);
             }

@@ -66,6 +66,7 @@ impl Observer for WorkerObserver {
             worker.lingering.lock().reset();
             worker.handler_lingers.notify_one();
             worker.clock().reset();
+            worker.clear_blocked();
             return;
         };
         let Some(last) = current.checkpoint.last else { return };
@@ -74,7 +75,7 @@ impl Observer for WorkerObserver {
         let closing = &mut worker.lingering.lock().closing;
         if matches!(reset, Reset::Restored(_)) {
             closing.observe(&EndedHandlers::up_to(last.position));
-        } else if CallSpan::of_class(class) == CallSpan::Handler && !class.extensions.recorded.is_empty() {
+        } else if CallSpan::of_class(class) == CallSpan::Handler && class.extensions.records_calls() {
             // The previous sidecar process may have ended before its note.
             closing.end(last.position, Duration::ZERO);
         }
@@ -117,7 +118,7 @@ fn reap_once(state: &ReplicaState, worker: &Worker, limit: Duration, report: &Re
     drop(lingering);
 
     if let Some(call) = unrecorded {
-        report.call_not_recorded(call.position, &call.request, &call.upstream);
+        report.call_not_recorded(call.position, &call.request, &call.call);
     }
     if was_reset {
         report.clear_missed_call();

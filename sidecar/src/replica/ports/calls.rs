@@ -61,6 +61,9 @@ pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
 
     fn close(&self);
 
+    /// The command has made its last call in this replica.
+    fn finish(&self);
+
     /// Keeps the calls open after the command's final response, for as long as `handler` runs.
     fn extend(&self, handler: Arc<dyn RunningHandler>);
 
@@ -131,7 +134,10 @@ pub(crate) enum MissingCall {
     /// For this reason, the application has seen a failure that the log does not have. It must be rebuilt.
     Lost(&'static str),
     /// The command made no such call when it was first applied.
-    NotRecorded { upstream: String },
+    NotRecorded {
+        /// Says which call, and how it differs.
+        call: String,
+    },
 }
 
 impl AttemptCalls {

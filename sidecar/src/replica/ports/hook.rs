@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_wire::hook::route::Routes;
 use decree_wire::position::Position;
 
 use crate::app::HealthError;
 use crate::app::http::HttpApp;
 use crate::app::http::hook::clock::ReplayClock;
 use crate::app::http::hook::report::Report;
+use crate::protocol::calls::Recording;
 
 #[derive(Debug)]
 pub(crate) struct HookAccess {
@@ -22,6 +22,8 @@ pub(crate) struct HookAccess {
     /// The file of the [handler table](crate::hook::table), and the directory of the hook's warnings.
     pub(crate) table: PathBuf,
     pub(crate) status: PathBuf,
+    /// The file of the [blocked commands](crate::hook::blocked).
+    pub(crate) blocked: PathBuf,
     pub(crate) clock: Arc<ReplayClock>,
     /// The state is in a snapshot volume, so it outlives a worker process.
     pub(crate) has_volume: bool,
@@ -37,8 +39,8 @@ pub(crate) trait Hook: Send + Sync + fmt::Debug {
     /// Appends `fields` to the hook's header in the next delivery of `position`.
     fn guard(&self, position: Position, fields: String);
 
-    /// Passes `routes` to the hook in the next delivery of `position`.
-    fn route(&self, position: Position, routes: &Routes);
+    /// Passes the routes of `recording` to the hook in the next delivery of `position`.
+    fn route(&self, position: Position, recording: Recording<'_>);
 }
 
 #[async_trait]
@@ -51,7 +53,7 @@ impl Hook for HttpApp {
         self.guard_delivery(position, fields);
     }
 
-    fn route(&self, position: Position, routes: &Routes) {
-        self.route_delivery(position, routes);
+    fn route(&self, position: Position, recording: Recording<'_>) {
+        self.route_delivery(position, recording);
     }
 }

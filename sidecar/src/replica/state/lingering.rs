@@ -75,7 +75,7 @@ impl Handler {
 pub(crate) struct UnrecordedCall {
     pub(crate) position: Position,
     pub(crate) request: String,
-    pub(crate) upstream: String,
+    pub(crate) call: String,
 }
 
 /// Too many handlers are running for another to start.
@@ -177,15 +177,16 @@ impl Lingering {
             let Some(calls) = &handler.calls else { continue };
             let position = handler.position;
             calls.close();
+            calls.finish();
             calls.end_attempt(true);
             match calls.take_missing() {
                 Some(MissingCall::Lost(why)) => {
                     self.lost = Some(why.into());
                     continue;
                 }
-                Some(MissingCall::NotRecorded { upstream }) => {
+                Some(MissingCall::NotRecorded { call }) => {
                     let request = handlers::request(&handler.record.label).unwrap_or_default();
-                    self.unrecorded_call.get_or_insert(UnrecordedCall { position, request, upstream });
+                    self.unrecorded_call.get_or_insert(UnrecordedCall { position, request, call });
                 }
                 None => {}
             }

@@ -12,7 +12,6 @@ use std::fs;
 use std::time::Duration;
 
 use decree_wire::heartbeat::Trouble;
-use decree_wire::hook::route::Routes;
 use decree_wire::key::Key;
 use decree_wire::position::Position;
 use decree_wire::settings::ClassSettings;
@@ -29,8 +28,10 @@ use crate::app::http::hook::PROBE_TIMEOUT;
 use crate::app::http::hook::clock::ReplayClock;
 use crate::app::http::hook::report::Report;
 use crate::app::instance::InstanceId;
+use crate::hook::blocked;
 use crate::hook::table::Table;
 use crate::hook::warnings;
+use crate::protocol::calls::Recording;
 use crate::replica::ports::hook::HookAccess;
 
 /// The probes with which a new worker is told from one of several.
@@ -226,8 +227,20 @@ impl Worker {
     }
 
     /// Passes `routes` to the hook in the next delivery of `position`.
-    pub(crate) fn route(&self, position: Position, routes: &Routes) {
-        self.access.hook.route(position, routes);
+    pub(crate) fn route(&self, position: Position, recording: Recording<'_>) {
+        self.access.hook.route(position, recording);
+    }
+
+    /// Whether the hook has refused a connection of the command at `position`.
+    pub(crate) fn is_blocked(&self, position: Position) -> bool {
+        blocked::is_marked(&self.access.blocked, position)
+    }
+
+    /// Forgets those commands, because the next application may get another log.
+    pub(crate) fn clear_blocked(&self) {
+        if let Err(error) = blocked::clear(&self.access.blocked) {
+            tracing::warn!(%error, "cannot clear the hook's table of refused connections");
+        }
     }
 
     /// The labels of the running handlers, if the application responds.
@@ -372,7 +385,7 @@ mod tests {
             *self.1.lock() = fields;
         }
 
-        fn route(&self, _: Position, _: &Routes) {}
+        fn route(&self, _: Position, _: Recording<'_>) {}
     }
 
     struct Pod {
@@ -392,6 +405,7 @@ mod tests {
                 hook: self.server.clone(),
                 file,
                 table: self.directory.path().join("handlers"),
+                blocked: self.directory.path().join("blocked"),
                 status: self.directory.path().join("status"),
                 clock: Arc::default(),
                 has_volume: self.has_volume,

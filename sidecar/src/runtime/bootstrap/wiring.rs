@@ -94,6 +94,7 @@ pub(super) fn wire(
             hook: app.clone(),
             file: installed.worker_file(),
             table: installed.table_file(),
+            blocked: installed.blocked_file(),
             status: installed.status_directory(),
             clock: app.replay_clock(),
             has_volume: locations.volume.is_some(),

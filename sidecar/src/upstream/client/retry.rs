@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{ResponseBody, Upstream, resolve};
 use crate::upstream::error::Error;
 use crate::upstream::guard::Call;
+use crate::upstream::limits::{ClientTimeouts, Limits};
 use crate::util::https::{self, HttpsClient};
 
 /// The pauses between attempts. They add up to about a second, so that an upstream without any working pod does not
@@ -75,7 +76,8 @@ impl Upstream {
         Ok(result?.map(|Started { start, rest }| match rest {
             None => Body::from(start),
             Some(body) => {
-                let rest = Body::new(ResponseBody { body, limit, pause: None, call }).into_data_stream();
+                let limits = Limits::start(limit, ClientTimeouts::default());
+                let rest = Body::new(ResponseBody { body, limits, pause: None, call }).into_data_stream();
                 Body::from_stream(stream::iter([Ok(start)]).chain(rest))
             }
         }))

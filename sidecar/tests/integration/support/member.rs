@@ -149,7 +149,9 @@ impl Members {
 
     pub(crate) fn until_ready(&self) {
         for member in &self.all {
-            until(&format!("{} is ready", member.pod), || member.is_ready());
+            // A restarted sidecar is ready until it learns the log's head, and then catches up.
+            let is_running = || member.status()["state"] != "Waiting";
+            until(&format!("{} is ready", member.pod), || is_running() && member.is_ready());
         }
     }
 

@@ -159,10 +159,19 @@ impl Text {
         let hash: String = call.request_hash.chars().take(HASH_LENGTH).collect();
         let duration =
             call.started.zip(call.finished).map(|(start, end)| format!(", {} ms", end.saturating_sub(start)));
-        let title = format!("Call {number} (request hash {hash}{})", duration.unwrap_or_default());
-        match &call.response {
-            Some(response) => self.response(&title, response),
-            None => self.line(1, &format!("{title}: no response recorded")),
+        let duration = duration.unwrap_or_default();
+        let title = match &call.request {
+            Some(request) => format!("Call {number} ({}{duration})", request.line()),
+            None => format!("Call {number} (request hash {hash}{duration})"),
+        };
+        let status = call.response.as_ref().map(|response| format!("status {}", response.status));
+        self.line(1, &format!("{title}: {}", status.as_deref().unwrap_or("no response recorded")));
+        if let Some(prompt) = call.request.as_ref().and_then(|request| request.prompt.as_ref()) {
+            self.line(2, "Prompt:");
+            self.quote(2, &prompt.text);
+        }
+        if let Some(response) = &call.response {
+            self.response_content(response);
         }
     }
 
@@ -199,6 +208,10 @@ impl Text {
 
     fn response(&mut self, title: &str, response: &Response) {
         self.line(1, &format!("{title}: status {}", response.status));
+        self.response_content(response);
+    }
+
+    fn response_content(&mut self, response: &Response) {
         for (name, value) in &response.headers {
             self.line(2, &format!("{name}: {value}"));
         }

@@ -18,10 +18,13 @@ const SERVERS: [(u16, &str); 8] = [
     (27017, "MongoDB"),
 ];
 
-/// Returns a warning about the first such server.
-pub(super) fn find_shared(copies: &[OpenFiles]) -> Option<String> {
+/// Explains why the run must stop. A host can have several addresses, so only the ports of the `allowed` addresses count.
+pub(super) fn find_shared(copies: &[OpenFiles], allowed: &[String]) -> Option<String> {
+    let is_allowed = |port: u16| allowed.iter().any(|address| address.ends_with(&format!(":{port}")));
     let all = net::tcp().into_iter().chain(net::tcp6()).flatten();
-    let established = all.filter(|connection| connection.state == TcpState::Established);
+    let established = all.filter(|connection| {
+        connection.state == TcpState::Established && !is_allowed(connection.remote_address.port())
+    });
     find_among(copies, established.map(|connection| (connection.inode, connection.remote_address)))
 }
 
@@ -36,7 +39,8 @@ fn find_among(copies: &[OpenFiles], connections: impl Iterator<Item = (u64, Sock
             return Some(format!(
                 "several copies are connected to {peer}, which is probably a {kind} server. If they write to the same \
                  database, each command changes it once for every copy and every replay. Give each copy an embedded \
-                 database in {{dir}}, or send such writes through a subscription."
+                 database in {{dir}}, or send such writes through a subscription. If they only read from it, run decree \
+                 dev again with:\n  --allow-direct {peer}"
             ));
         }
     }
@@ -58,8 +62,8 @@ mod tests {
         let find = |connections: [(u64, &str); 2]| {
             find_among(&copies, connections.into_iter().map(|(inode, peer)| (inode, peer.parse().unwrap())))
         };
-        let warning = find([(1, "[::1]:5432"), (3, "[::1]:5432")]).unwrap();
-        assert!(warning.contains("[::1]:5432, which is probably a PostgreSQL server"), "{warning}");
+        let why = find([(1, "[::1]:5432"), (3, "[::1]:5432")]).unwrap();
+        assert!(why.contains("[::1]:5432, which is probably a PostgreSQL server"), "{why}");
         assert_eq!(find([(1, "[::1]:5432"), (2, "[::1]:5432")]), None);
         assert_eq!(find([(1, "[::1]:5432"), (9, "[::1]:5432")]), None);
         assert_eq!(find([(1, "127.0.0.1:5432"), (3, "127.0.0.2:5432")]), None);

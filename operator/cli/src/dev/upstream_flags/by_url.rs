@@ -7,8 +7,6 @@ use crate::dev::options::Named;
 
 /// The default of common model clients, which the sidecar must not cut short.
 const TIMEOUT: &str = "10m";
-/// Leaves room for a number in a DNS label.
-const MAX_STEM: usize = 59;
 
 /// Routes the calls under `prefix` to an upstream, and returns its name. `flags` are the values of `--upstream`.
 pub(super) fn record(upstreams: &mut Vec<Value>, flags: &[Named<String>], prefix: &Prefix) -> String {
@@ -50,12 +48,8 @@ fn existing_name(upstreams: &[Value], flags: &[Named<String>], prefix: &Prefix) 
 
 /// The host and port as a DNS label, with a number if that is taken.
 fn new_name(upstreams: &[Value], prefix: &Prefix) -> String {
-    let authority = prefix.origin().split_once("://").map_or("", |(_, authority)| authority);
-    let words = authority.split(|character: char| !character.is_ascii_alphanumeric());
-    let mut stem = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
-    stem.truncate(MAX_STEM);
-    let stem = stem.trim_end_matches('-');
-    let mut name = stem.to_owned();
+    let stem = prefix.label();
+    let mut name = stem.clone();
     let mut number = 1;
     while upstreams.iter().any(|upstream| upstream["name"] == name) {
         number += 1;

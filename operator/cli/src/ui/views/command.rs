@@ -113,6 +113,7 @@ fn enrichment_step(values: &[AddedValue]) -> Markup {
 
 fn call_step(class: &str, call: &Call) -> Markup {
     let labels = html! {
+        @if let Some(request) = &call.request { code { (request.line()) } }
         @if let Some(response) = &call.response { (status_badge(response.status)) }
         @if let Some((started, finished)) = call.started.zip(call.finished) {
             span.muted { (finished.saturating_sub(started)) " ms" }
@@ -120,6 +121,10 @@ fn call_step(class: &str, call: &Call) -> Markup {
         @if let Some(started) = call.started { span.muted.end { (time(started)) } }
     };
     let content = html! {
+        @if let Some(prompt) = call.request.as_ref().and_then(|request| request.prompt.as_ref()) {
+            p.muted { "Prompt" }
+            pre { (prompt.text) }
+        }
         @if let Some(response) = &call.response { (message::response(response)) } @else { p { "No response is recorded." } }
         p.muted {
             "Request hash " code { (call.request_hash) }

@@ -6,10 +6,15 @@
 //! - The engine has `decree.dev/max-protocol-level`.
 //! - Its generator is below 5. Its owner may first have to rotate signing keys, or give several workers a volume.
 
+use std::collections::BTreeSet;
+
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::GeneratorStatus;
+use decree_wire::direct_call::is_loopback;
+use decree_wire::hook::direct::DirectAddresses;
 use decree_wire::hook::{Capability, choose_generator};
 use decree_wire::settings::{ClassExtensions, Settings};
+use http::Uri;
 
 use super::level;
 use crate::controller::engine::observed::Fetched;
@@ -34,7 +39,21 @@ pub(super) fn choose(wanted: &mut Settings, fetched: &Fetched, current: impl Fn(
         let Some(hook) = &mut class.extensions.deterministic else { continue };
         let kept = current(name).filter(|generator| is_pinned || awaits_owner(*generator));
         hook.generator = choose_generator(named(&fetched.object, name), kept, level);
+        if Capability::AllCalls.is_in(hook.generator) {
+            hook.direct.in_pod = true;
+            hook.direct.upstream_ports = ports_in_pod(&fetched.object);
+        } else {
+            hook.direct = DirectAddresses::default();
+        }
     }
+}
+
+/// The ports of the upstreams that lie within each pod.
+fn ports_in_pod(object: &DecisionEngine) -> BTreeSet<u16> {
+    let urls = object.spec.upstreams.iter().filter_map(|upstream| upstream.url.parse::<Uri>().ok());
+    let default_port = |url: &Uri| if url.scheme_str() == Some("https") { 443 } else { 80 };
+    let local = urls.filter(|url| url.host().is_some_and(is_loopback));
+    local.map(|url| url.port_u16().unwrap_or_else(|| default_port(&url))).collect()
 }
 
 /// The value of `status.generators` for the `effective` settings.

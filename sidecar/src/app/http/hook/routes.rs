@@ -1,37 +1,62 @@
 //! The header that tells the hook which of a command's calls to send through the sidecar.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
-use decree_wire::hook::route::{self, Routes};
-use decree_wire::hook::{Capability, ROUTES_HEADER};
+use decree_wire::hook::{Capability, ROUTES_HEADER, route};
 use decree_wire::position::Position;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
 
 use crate::app::Delivery;
-use crate::protocol::calls::span;
+use crate::protocol::calls::{Recording, span};
+
+/// What a replica's settings cannot say, because it differs among pods.
+#[derive(Debug)]
+pub(crate) struct OwnAddresses {
+    /// Where the application reaches the local API.
+    api: SocketAddr,
+    /// The rules that leave the sidecar's ports and the application's own direct.
+    rules: Vec<String>,
+    pod_hosts: Vec<String>,
+}
+
+impl OwnAddresses {
+    /// `api` is the address on which the local API listens.
+    pub(crate) fn new(mut api: SocketAddr, ports: &[u16], pod_ip: &str) -> Self {
+        if api.ip().is_unspecified() {
+            api.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let mut pod_hosts = vec!["localhost".to_owned()];
+        match pod_ip.parse::<IpAddr>() {
+            Ok(ip) if ip.is_ipv4() && !ip.is_loopback() => pod_hosts.push(ip.to_string()),
+            Ok(ip) if !ip.is_loopback() => pod_hosts.push(format!("[{ip}]")),
+            _ => {}
+        }
+        Self { api, rules: ports.iter().map(|port| format!("-localhost:{port}")).collect(), pod_hosts }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(in crate::app::http) struct RouteHeaders {
-    /// Where the application reaches the local API.
-    api: OnceLock<SocketAddr>,
-    /// The list for the next delivery of each position.
+    pub(in crate::app::http) own: OnceLock<OwnAddresses>,
+    /// The header for the next delivery of each position.
     next: Mutex<BTreeMap<Position, String>>,
 }
 
 impl RouteHeaders {
-    /// Takes the address on which the local API listens.
-    pub(in crate::app::http) fn set_api(&self, mut api: SocketAddr) {
-        if api.ip().is_unspecified() {
-            api.set_ip(Ipv4Addr::LOCALHOST.into());
+    pub(in crate::app::http) fn prepare(&self, position: Position, recording: Recording<'_>) {
+        let Some(own) = self.own.get() else { return };
+        let mut entries = vec![own.api.to_string()];
+        entries.extend(recording.routed.filter(|routes| !routes.is_empty()).map(route::list));
+        if recording.records_all {
+            entries.extend(recording.direct.map(|direct| direct.rules(&own.pod_hosts)).unwrap_or_default());
+            entries.extend_from_slice(&own.rules);
+        } else if entries.len() == 1 {
+            return;
         }
-        self.api.get_or_init(|| api);
-    }
-
-    pub(in crate::app::http) fn prepare(&self, position: Position, routes: &Routes) {
-        self.next.lock().insert(position, route::list(routes));
+        self.next.lock().insert(position, entries.join(" "));
     }
 
     /// Gives a delivery the routes that were prepared for it, and no others.
@@ -48,9 +73,7 @@ impl RouteHeaders {
         for name in supplied {
             headers.remove(name);
         }
-        if let Some((api, list)) = self.api.get().zip(list)
-            && let Ok(value) = HeaderValue::try_from(format!("{api} {list}"))
-        {
+        if let Some(Ok(value)) = list.map(HeaderValue::try_from) {
             headers.insert(ROUTES_HEADER, value);
         }
     }
@@ -89,17 +112,28 @@ mod tests {
     #[test]
     fn only_the_sidecar_supplies_routes_and_only_from_generator_7() {
         let headers = RouteHeaders::default();
-        headers.set_api("0.0.0.0:7070".parse().unwrap());
+        headers.own.get_or_init(|| OwnAddresses::new("0.0.0.0:7070".parse().unwrap(), &[8000], "fd00::7"));
         let routes =
-            [("a", "https://a/v1"), ("b", "http://b:81")].map(|(name, url)| (name.into(), url.into()));
+            [("a", "https://a/v1"), ("b", "http://b:81")].map(|(name, url)| (name.into(), url.into())).into();
+        let recording = Recording { routed: Some(&routes), ..Recording::default() };
         let stored = [ROUTES_HEADER, ROUTES_HEADER, "decree_hook.routes"];
 
-        headers.prepare(Position(3), &routes.clone().into());
+        headers.prepare(Position(3), recording);
         assert_eq!(delivered(&headers, 7, &stored), ["127.0.0.1:7070 a=https://a/v1 b=http://b:81"]);
         assert_eq!(delivered(&headers, 7, &stored), [""; 0]);
         assert_eq!(delivered(&headers, 7, &["decree-hook-router"]), ["stored"]);
 
-        headers.prepare(Position(3), &routes.into());
+        let direct = decree_wire::hook::direct::DirectAddresses { in_pod: true, ..Default::default() };
+        headers.prepare(
+            Position(3),
+            Recording { records_all: true, direct: Some(&direct), ..Recording::default() },
+        );
+        assert_eq!(
+            delivered(&headers, 8, &stored),
+            ["127.0.0.1:7070 -localhost:* -[fd00::7]:* -localhost:8000"]
+        );
+
+        headers.prepare(Position(3), recording);
         assert_eq!(delivered(&headers, 6, &[]), [""; 0]);
         assert!(headers.next.lock().is_empty());
     }

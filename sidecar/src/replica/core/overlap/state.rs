@@ -45,7 +45,7 @@ pub(crate) struct Overlap {
     pub(super) last_snapshot_request: Option<Position>,
 }
 
-fn size(entry: &Decided) -> u64 {
+pub(super) fn size(entry: &Decided) -> u64 {
     match entry.body() {
         // It holds a copy of all totals.
         _ if entry.totals.is_some() => MAX_BYTES / 32,

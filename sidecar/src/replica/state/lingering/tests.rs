@@ -40,6 +40,8 @@ impl DeliveryCalls for WaitingCalls {
 
     fn close(&self) {}
 
+    fn finish(&self) {}
+
     fn extend(&self, _: Arc<dyn RunningHandler>) {}
 
     fn watch(&self) -> Option<Arc<dyn CallWatch>> {
@@ -55,7 +57,7 @@ impl DeliveryCalls for WaitingCalls {
     }
 
     fn take_missing(&self) -> Option<MissingCall> {
-        Some(MissingCall::NotRecorded { upstream: "llm".into() })
+        Some(MissingCall::NotRecorded { call: "llm".into() })
     }
 
     async fn retried(&self, _: &FailedCall) {}

@@ -1,44 +1,57 @@
-//! Answers a command's call from the log, and reads the upstream's response if this agent makes the call.
+//! Answers a command's call from the log.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::BoxError;
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use decree_wire::attributes::header::IDEMPOTENCY_KEY;
-use decree_wire::hook::{ACCEPT_STREAM_HEADER, STREAM_HEADER};
-use decree_wire::level::LogCapability;
+use decree_wire::hook::{ANY_UPSTREAM, STREAM_HEADER};
 use decree_wire::record::MAX_VALUE;
-use decree_wire::shown::truncate;
-use futures::{StreamExt, stream};
+use futures::stream;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::Body as _;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use http::{HeaderName, HeaderValue, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use tokio::time::{Instant, timeout};
 
+use super::exempt::is_exempt;
 use super::forward::Destination;
-use super::redirect;
-use crate::features::calls::{
-    self, Calls, Chunks, CommandCalls, StreamFeed, Units, UpstreamResponse, UpstreamStream,
-};
-use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
-use crate::protocol::calls::stream::{MAX_HEAD_BYTES, StreamEnd, StreamHead, Unit};
+use super::source::{MCP_SESSION, call_upstream};
+use crate::features::calls::{self, Calls, CommandCalls, StreamFeed, Units};
+use crate::protocol::call_request::json_rpc::{self, Ids, RPC_IDS, Renumbering};
+use crate::protocol::call_request::summary::RequestSummary;
+use crate::protocol::call_request::{CallRequest, RequestHash};
+use crate::protocol::calls::stream::{StreamEnd, StreamHead};
 use crate::server::body::{BODY_TIMEOUT, body_timeout};
 use crate::server::listener::WritePause;
 use crate::server::problem::Problem;
 use crate::server::response::abort;
-use crate::upstream::Error;
+use crate::upstream::CALL_TIMEOUT;
 use crate::util::buffer::BufferPool;
 
-/// Limit on a whole call, unless the upstream's timeout is longer. A stream that never ends would stop the class.
-const CALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// The log's settings can name an upstream before this pod's copy of the configuration does.
-const CONFIGURATION_TIMEOUT: Duration = Duration::from_secs(180);
-const CONFIGURATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
+type Headers = Vec<(String, Bytes)>;
+
+/// What a kept client of this replica must get back, whichever replica has made the call.
+#[derive(Debug, Default)]
+struct ClientState {
+    ids: Ids,
+    session: Option<Bytes>,
+}
+
+impl ClientState {
+    /// Adapts the recorded `headers`, and returns what adapts the body.
+    fn restore(&self, headers: &mut Headers) -> Renumbering {
+        if let Some((own, (_, value))) =
+            self.session.clone().zip(headers.iter_mut().find(|(name, _)| name == MCP_SESSION))
+        {
+            *value = own;
+        }
+        let recorded = headers.extract_if(.., |(name, _)| name == RPC_IDS).last();
+        let recorded = recorded.and_then(|(_, ids)| serde_json::from_slice(&ids).ok());
+        Renumbering::new(recorded.unwrap_or_default(), &self.ids)
+    }
+}
 
 pub(super) async fn call(
     calls: Arc<Calls>,
@@ -58,45 +71,69 @@ pub(super) async fn call(
 async fn resolve(
     calls: Arc<Calls>,
     command: Arc<CommandCalls>,
-    destination: Destination,
+    mut destination: Destination,
     request: Request,
 ) -> Result<Response, Problem> {
-    let (mut parts, body) = request.into_parts();
-    // A hook orders each read of a response, which it can do only for some clients.
-    let accepts_stream = parts.headers.remove(ACCEPT_STREAM_HEADER).is_some() || !command.has_hook;
-    let body = read_request(body, destination.agent.buffers()).await?;
-    let name = truncate(&destination.name);
-    let (hash, of_parts) = hash_request(&destination, &parts, body.clone()).await;
-    let hash = command.choose_hash(hash, of_parts);
+    let (parts, body) = request.into_parts();
+    let buffers = destination.agent.buffers().clone();
+    let body = read_request(body, &buffers).await?;
+    let target = destination.whole_target(&command.routes);
+    if command.records_all
+        && is_exempt(describe(&destination, &target, &parts, &body), destination.is_declared())
+    {
+        destination.is_exempt = true;
+        if destination.agent.features().is_backtest() && destination.origin.is_some() {
+            // A backtest has none of the spec's upstreams.
+            destination = Destination { name: ANY_UPSTREAM.into(), target, ..destination };
+        }
+        return Ok(destination.forward(Request::from_parts(parts, body.into())).await);
+    }
+    let identifying = (Arc::clone(&command), destination.clone(), parts.clone(), body.clone());
+    let (hash, client) = buffers
+        .process(body.len(), move || {
+            let (command, destination, parts, body) = identifying;
+            identify(&command, &destination, describe(&destination, &target, &parts, &body))
+        })
+        .await;
+    let service = destination.service();
+    let stand_in = hash.stand_in.clone();
+    let ids = client.ids.clone();
     let request = Request::from_parts(parts, body);
-    let (feed, reader) = StreamFeed::new(destination.agent.buffers());
-    let feed = accepts_stream.then_some(feed);
+    let (feed, reader) = StreamFeed::new(&buffers);
+    // A hook orders each read of a response, which it can do only for some clients.
+    let feed = (destination.accepts_stream || !command.has_hook).then_some(feed);
     // The other agents need the response even if this application is gone.
     let calling = tokio::spawn(async move {
-        calls.call(&command, hash, feed, |key| call_upstream(destination, &command, request, key)).await
+        calls.call(&command, hash, feed, |key| call_upstream(destination, &command, request, key, ids)).await
     });
     if let Some((head, units)) = reader.begin().await {
-        return Ok(respond_with_stream(head, units));
+        return Ok(respond_with_stream(head, units, &client));
     }
     let result = calling.await.map_err(|error| Problem::unavailable(error.to_string()))?;
-    let response = result.map_err(|error| {
-        let (kind, title) = match error {
-            calls::Error::TooMany | calls::Error::TooLarge => {
-                ("call-limit", "a limit on recorded calls was exceeded")
-            }
-            _ => ("call-not-recorded", "the call has no record"),
-        };
-        Problem::new(StatusCode::BAD_GATEWAY, kind, title, format!("the call to upstream {name} {error}"))
-    })?;
+    let mut response = result.map_err(|error| not_recorded(&service, error, stand_in))?;
     if response.end() != StreamEnd::Complete {
-        let detail = format!("the streamed response of upstream {name} broke off");
+        let detail = format!("the streamed response of {service} broke off");
         return Err(Problem::new(StatusCode::BAD_GATEWAY, "upstream-failed", "the upstream failed", detail));
     }
-    Ok(respond(response.status, response.headers, response.body.into()))
+    let has_lines = response.unit().is_some();
+    let body = client.restore(&mut response.headers).apply(response.body, has_lines);
+    Ok(respond(response.status, response.headers, body.into()))
+}
+
+fn not_recorded(service: &str, error: calls::Error, stand_in: Option<String>) -> Problem {
+    let (kind, title) = match error {
+        calls::Error::TooMany | calls::Error::TooLarge => {
+            ("call-limit", "a limit on recorded calls was exceeded")
+        }
+        _ => ("call-not-recorded", "the call has no record"),
+    };
+    let advice = stand_in.map(|name| format!("; to let the backtest make it, pass --upstream {name}=URL"));
+    let detail = format!("the call to {service} {error}{}", advice.unwrap_or_default());
+    Problem::new(StatusCode::BAD_GATEWAY, kind, title, detail)
 }
 
 /// Not from the budget for commands' bodies. The commands that wait behind this one can exhaust that in one replica alone.
-async fn read_request(body: Body, buffers: &BufferPool) -> Result<Bytes, Problem> {
+pub(super) async fn read_request(body: Body, buffers: &BufferPool) -> Result<Bytes, Problem> {
     let mut body = Limited::new(body, MAX_VALUE);
     let mut buffer = buffers.buffer();
     let mut time_left = BODY_TIMEOUT;
@@ -116,167 +153,56 @@ async fn read_request(body: Body, buffers: &BufferPool) -> Result<Bytes, Problem
     }
 }
 
-/// The hash of a request's bytes, and that of its parts if it is a multipart request.
-async fn hash_request(
-    destination: &Destination,
-    parts: &Parts,
-    body: Bytes,
-) -> (RequestHash, Option<RequestHash>) {
-    let upstream = destination.name.clone();
-    let target = destination.target.clone();
-    let method = parts.method.clone();
-    let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
-    destination
-        .agent
-        .buffers()
-        .process(body.len(), move || {
-            let method = method.as_str();
-            let media = content_type.as_ref().and_then(|value| value.to_str().ok());
-            let of_parts =
-                media.and_then(|media| RequestHash::of_parts(&upstream, method, &target, media, &body));
-            (RequestHash::of(&upstream, method, &target, &body), of_parts)
-        })
-        .await
+pub(super) fn describe<'a>(
+    destination: &'a Destination,
+    target: &'a str,
+    parts: &'a Parts,
+    body: &'a [u8],
+) -> CallRequest<'a> {
+    let Destination { name, origin, .. } = destination;
+    CallRequest {
+        upstream: name,
+        origin: origin.as_deref(),
+        method: &parts.method,
+        target,
+        headers: &parts.headers,
+        body,
+    }
 }
 
-async fn call_upstream(
-    destination: Destination,
+fn identify(
     command: &CommandCalls,
-    mut request: Request<Bytes>,
-    key: String,
-) -> UpstreamResponse {
-    let headers = request.headers_mut();
-    // Another replica's client may not support the same encodings.
-    headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    if let Ok(key) = HeaderValue::try_from(key) {
-        headers.entry(IDEMPOTENCY_KEY).or_insert(key);
-    }
-    let limit = call_timeout(&destination).await;
-    let deadline = Instant::now() + limit;
-    let (parts, body) = match timeout_at(deadline, Box::pin(send(&destination, command, request))).await {
-        Ok(Ok(response)) => response.into_parts(),
-        Ok(Err(error)) => return recorded_problem(destination.problem(&error)).await.into(),
-        Err(_) => return recorded_problem(destination.problem(&Error::Timeout(limit))).await.into(),
-    };
-    let may_stream = command.streams(&destination.name) && !body.is_end_stream();
-    let head = if may_stream { stream_head(parts.status, &parts.headers) } else { None };
-    let buffers = destination.agent.buffers().clone();
-    let mut chunks = read_chunks(destination, body, command.max_response_bytes(), deadline, limit);
-    if let Some(head) = head {
-        return UpstreamResponse::Stream(UpstreamStream::new(head, chunks, &buffers));
-    }
-    let mut body = buffers.buffer();
-    while let Some(chunk) = chunks.next().await {
-        match chunk {
-            Ok(chunk) => body.append(chunk).await,
-            Err(failure) => return failure.into(),
-        }
-    }
-    RecordedResponse::whole(
-        parts.status.as_u16(),
-        recorded_headers(&parts.headers),
-        body.freeze().into_bytes(),
-    )
-    .into()
-}
-
-/// Waits until the upstream is configured, and returns the limit on a whole call to it.
-async fn call_timeout(destination: &Destination) -> Duration {
-    let upstreams = &destination.agent.features().upstreams;
-    let configured = async {
-        while upstreams.timeout(&destination.name).is_none() {
-            sleep(CONFIGURATION_POLL_INTERVAL).await;
-        }
-    };
-    // A backtest's configuration never changes.
-    if !destination.agent.features().is_backtest() {
-        let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
-    }
-    upstreams.timeout(&destination.name).unwrap_or_default().max(CALL_TIMEOUT)
-}
-
-async fn send(
     destination: &Destination,
-    command: &CommandCalls,
-    request: Request<Bytes>,
-) -> Result<Response, Error> {
-    // A backtest's live calls are in no history, and must not bypass its limit.
-    match command.normalizes || destination.agent.features().is_backtest() {
-        true => redirect::follow(destination, command, request).await,
-        false => destination.send(request.map(Body::from)).await,
+    request: CallRequest<'_>,
+) -> (RequestHash, ClientState) {
+    let summary = Some(RequestSummary::of(request, !destination.agent.features().document().omits_prompts));
+    if !command.records_all {
+        let Destination { name, target, .. } = destination;
+        let method = request.method.as_str();
+        let exact = RequestHash::of(name, method, target, request.body);
+        let of_parts =
+            RequestHash::of_parts(name, method, target, request.header(header::CONTENT_TYPE), request.body);
+        return (RequestHash { summary, ..command.choose_hash(exact, of_parts) }, ClientState::default());
     }
-}
-
-/// `None` if the response cannot be recorded as a stream.
-fn stream_head(status: StatusCode, headers: &HeaderMap) -> Option<StreamHead> {
-    if !status.is_success() || headers.contains_key(header::CONTENT_ENCODING) {
-        return None;
-    }
-    let unit = Unit::of_content_type(headers.get(header::CONTENT_TYPE)?.to_str().ok()?)?;
-    let head = StreamHead { status: status.as_u16(), headers: recorded_headers(headers), unit };
-    (head.encode().len() <= MAX_HEAD_BYTES).then_some(head)
-}
-
-/// Reads a body up to `max_bytes` and the call's `deadline`, which is `limit` after its start.
-fn read_chunks(
-    destination: Destination,
-    body: Body,
-    max_bytes: usize,
-    deadline: Instant,
-    limit: Duration,
-) -> Chunks {
-    let body = Limited::new(body, max_bytes);
-    let chunks = stream::unfold((destination, body), move |(destination, mut body)| async move {
-        let frame = timeout_at(deadline, body.frame()).await;
-        let chunk = match frame.unwrap_or_else(|_| Some(Err(Error::Timeout(limit).into())))? {
-            Ok(frame) => Ok(frame.into_data().unwrap_or_default()),
-            Err(error) => {
-                tracing::warn!(upstream = destination.name, %error, "the response to a recorded call broke off");
-                Err(recorded_problem(body_problem(&destination, &error, max_bytes)).await)
-            }
-        };
-        Some((chunk, (destination, body)))
-    });
-    chunks.boxed()
-}
-
-fn body_problem(destination: &Destination, error: &BoxError, max_bytes: usize) -> Problem {
-    if error.is::<LengthLimitError>() {
-        let name = truncate(&destination.name);
-        let mut detail = format!("upstream {name} sent more than the {max_bytes} bytes that can be recorded");
-        if max_bytes < MAX_RESPONSE_BYTES {
-            let level = LogCapability::BatchedCallNotes.first_level();
-            detail += &format!("; protocol level {level} allows {MAX_RESPONSE_BYTES}");
-        }
-        return Problem::new(StatusCode::BAD_GATEWAY, "call-limit", "the response is too large", detail);
-    }
-    let mut causes = std::iter::successors(Some(&**error as &dyn std::error::Error), |error| error.source());
-    match causes.find_map(|cause| cause.downcast_ref::<Error>()) {
-        Some(timeout) => destination.problem(timeout),
-        None => destination.problem(&Error::Failed(format!("its response broke off: {error}"))),
-    }
-}
-
-async fn recorded_problem(problem: Problem) -> RecordedResponse {
-    let (parts, body) = problem.into_response().into_parts();
-    let body = to_bytes(body, MAX_RESPONSE_BYTES).await.unwrap_or_default();
-    RecordedResponse::whole(parts.status.as_u16(), recorded_headers(&parts.headers), body)
-}
-
-fn recorded_headers(headers: &HeaderMap) -> Vec<(String, Bytes)> {
-    // A cookie is a credential. It would also stay in the client, and differ after a restore.
-    let omitted = [header::CONTENT_LENGTH, header::SET_COOKIE, HeaderName::from_static(STREAM_HEADER)];
-    let headers = headers.iter().filter(|(name, _)| !omitted.contains(name));
-    headers.map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes()))).collect()
+    let hash = RequestHash {
+        may_go_direct: request.is_read() && !destination.is_declared(),
+        stand_in: destination.stand_in(),
+        summary,
+        ..RequestHash::of_task(request, destination.task.as_deref().unwrap_or_default())
+    };
+    let session = request.headers.get(MCP_SESSION).map(|value| Bytes::copy_from_slice(value.as_bytes()));
+    (hash, ClientState { ids: json_rpc::ids(request.body), session })
 }
 
 /// Sends each unit as one chunk. After the last unit of a broken stream, the connection is closed.
-fn respond_with_stream(StreamHead { status, mut headers, unit }: StreamHead, units: Units) -> Response {
+fn respond_with_stream(head: StreamHead, units: Units, client: &ClientState) -> Response {
+    let StreamHead { status, mut headers, unit } = head;
+    let renumbering = client.restore(&mut headers);
     headers.push((STREAM_HEADER.into(), unit.header_value().into()));
-    let chunks = stream::unfold(Some(units), |units| async move {
-        let mut units = units?;
+    let chunks = stream::unfold(Some((units, renumbering)), |state| async move {
+        let (mut units, renumbering) = state?;
         match units.next().await {
-            Some(unit) => Some((Ok(unit), Some(units))),
+            Some(unit) => Some((Ok(renumbering.apply(unit, true)), Some((units, renumbering)))),
             None if units.is_complete() => None,
             None => Some((abort().await, None)),
         }
@@ -287,7 +213,7 @@ fn respond_with_stream(StreamHead { status, mut headers, unit }: StreamHead, uni
     response
 }
 
-fn respond(status: u16, headers: Vec<(String, Bytes)>, body: Body) -> Response {
+fn respond(status: u16, headers: Headers, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     for (name, value) in headers {
