@@ -19,7 +19,7 @@ use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, LONG_TURN_CLASS, ROLLING, SAVE_PATH};
 use crate::turns::Turn;
 use crate::world::{HandoverStep, TakenStep, World};
-use crate::{handovers, long_turns, sharing, turns, upstream};
+use crate::{differing_calls, handovers, long_turns, sharing, turns, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";
@@ -190,6 +190,7 @@ impl Application {
                 if !upstream::consult(&self.process, &upstreams, self.class, position, rules).await {
                     return Ok(vec![outcome(503, Bytes::new())]);
                 }
+                differing_calls::make(&self.process, &upstreams, self.class, position).await;
                 if turns::is_turn(&self.process.world.lock(), position) {
                     let turn = Turn {
                         process: &self.process,

@@ -67,6 +67,7 @@ mod bucket;
 mod clients;
 mod cluster;
 mod damage;
+mod differing_calls;
 mod disputes;
 mod divergence;
 mod endpoint;
@@ -105,8 +106,8 @@ mod world;
 pub use divergence::STATE_LOSSES;
 pub use handover_crashes::HANDOVER_CRASHES;
 pub use scenario::{
-    COMBINED_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS, SHARING_SEEDS,
-    STREAM_SEEDS, SUBSCRIPTION_SEEDS,
+    COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS,
+    SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS,
 };
 pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;

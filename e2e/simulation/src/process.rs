@@ -1,5 +1,6 @@
 //! The crash points and delays that a sidecar process passes around each of its effects.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use crate::world::Shared;
 pub(crate) struct Process {
     pub(crate) world: Shared,
     has_crashed: AtomicBool,
+    /// See [`crate::differing_calls`].
+    pub(crate) kind: OnceLock<u8>,
 }
 
 impl Process {
     pub(crate) fn new(world: Shared) -> Self {
-        Self { world, has_crashed: AtomicBool::new(false) }
+        Self { world, has_crashed: AtomicBool::new(false), kind: OnceLock::new() }
     }
 
     /// Whether the process has crashed since the last call. Its tasks must then be dropped.

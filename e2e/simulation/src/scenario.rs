@@ -34,6 +34,8 @@ pub(crate) const SHARING_PERIOD: u64 = 1200;
 /// The first seeds whose calls are streamed. Half of them have keys. The pattern repeats after `STREAM_PERIOD` seeds.
 pub const STREAM_SEEDS: Range<u64> = 1350..1450;
 pub(crate) const STREAM_PERIOD: u64 = 2400;
+/// The first seeds in which the pods' calls differ. They repeat like those with streams.
+pub const DIFFERING_CALL_SEEDS: Range<u64> = 1250..1300;
 /// The first seeds whose log starts at an old protocol level, with the features of the seeds from 0. Two thirds of them
 /// are raised under load. The pattern repeats from the end of the range.
 pub const OLD_LEVEL_SEEDS: Range<u64> = 3600..4800;
@@ -159,6 +161,8 @@ pub(crate) struct Scenario {
     pub(crate) shares_first_start: bool,
     /// One call of each command is streamed.
     pub(crate) has_streams: bool,
+    /// See [`crate::differing_calls`].
+    pub(crate) has_differing_calls: bool,
     /// Applications of the class [`ROLLING`] fail acknowledged writes, and there are no random faults.
     pub(crate) fails_writes: bool,
     /// See [`crate::long_turns`].
@@ -212,6 +216,7 @@ impl Scenario {
             shares_state: false,
             shares_first_start: false,
             has_streams: false,
+            has_differing_calls: false,
             fails_writes: false,
             has_long_turns: false,
         }
@@ -324,6 +329,15 @@ impl Scenario {
 
     pub(crate) fn add_streams(&mut self) {
         self.has_streams = true;
+        self.add_calls();
+    }
+
+    pub(crate) fn add_differing_calls(&mut self) {
+        self.has_differing_calls = true;
+        self.add_calls();
+    }
+
+    fn add_calls(&mut self) {
         self.crash_rate = self.crash_rate.max(0.002);
         for class in &mut self.classes {
             class.makes_calls = true;

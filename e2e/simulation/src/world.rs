@@ -16,9 +16,9 @@ use crate::damage::Damage;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, Level,
-    OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS, STREAM_PERIOD, STREAM_SEEDS,
-    SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
+    COMBINED_SEEDS, ClassId, DIFFERING_CALL_SEEDS, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS,
+    LONG_TURN_SEEDS, Level, OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS,
+    STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
 
@@ -166,6 +166,14 @@ pub(crate) struct LongTurns {
     pub(crate) intervals: Vec<Duration>,
 }
 
+/// The records of [`crate::differing_calls`].
+#[derive(Debug, Default)]
+pub(crate) struct DifferingCalls {
+    /// The kind of pod whose calls have reached the upstream.
+    pub(crate) kinds: BTreeMap<(ClassId, Position), u8>,
+    pub(crate) answers: BTreeMap<(ClassId, Position, String), Bytes>,
+}
+
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) rng: Rng,
@@ -195,6 +203,7 @@ pub(crate) struct World {
     pub(crate) answers: BTreeMap<CallId, Bytes>,
     pub(crate) streams: Vec<StreamRecord>,
     pub(crate) turns: Turns,
+    pub(crate) differing_calls: DifferingCalls,
     pub(crate) upstream_outage_end: Duration,
     /// How many of each command's calls met an outage.
     pub(crate) failed_calls: BTreeMap<(ClassId, Position), u32>,
@@ -232,6 +241,8 @@ impl World {
             scenario.level = if rng.u8(..3) == 0 { Level::Old } else { Level::Rising };
         } else if STREAM_SEEDS.contains(&(seed % STREAM_PERIOD)) {
             scenario.add_streams();
+        } else if DIFFERING_CALL_SEEDS.contains(&(seed % STREAM_PERIOD)) {
+            scenario.add_differing_calls();
         }
         if LONG_TURN_SEEDS.contains(&seed) {
             scenario.add_long_turns();
@@ -258,6 +269,7 @@ impl World {
             answers: BTreeMap::new(),
             streams: Vec::new(),
             turns: Turns::default(),
+            differing_calls: DifferingCalls::default(),
             upstream_outage_end: Duration::ZERO,
             failed_calls: BTreeMap::new(),
             accidental_aborts: BTreeSet::new(),

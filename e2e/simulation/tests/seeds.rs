@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS,
-    Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS, run, run_all,
+    COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LONG_TURN_SEEDS,
+    OLD_LEVEL_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS,
+    run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -66,6 +67,18 @@ fn seeds_with_streams_give_every_replica_the_same_lines_and_the_same_end() {
         ("sidecars that cut their calls", 10),
         ("overlapping deliveries", 10),
         ("snapshots stored", 5),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+fn seeds_with_differing_calls_send_those_of_one_pod() {
+    let report = run_without_failure(DIFFERING_CALL_SEEDS.start..DIFFERING_CALL_SEEDS.start + 10);
+    for (what, least) in [
+        ("responses to calls that may differ", 100),
+        ("differing calls refused", 50),
+        ("crashes at an upstream call", 1),
     ] {
         assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
     }

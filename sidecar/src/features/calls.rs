@@ -40,7 +40,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::log::Log;
 use crate::proposal::{OwnCommands, Renewals};
-use crate::protocol::call_request::RequestHash;
+use crate::protocol::call_request::{RequestHash, lane};
 use crate::protocol::calls::error_event::ends_with_error;
 use crate::protocol::calls::message::{self, RecordedResponse};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
@@ -275,8 +275,13 @@ impl Calls {
             && self.may_call_unrecorded(command, &pending)
         {
             let key = self.idempotency_key(command, &pending.id);
-            let response: UpstreamResponse = Box::pin(call_upstream(key)).await.into();
-            result = Ok(response.collect().await);
+            result = Ok(match Box::pin(call_upstream(key)).await.into() {
+                // It would never end. By this status, a server tells an MCP client that it has no such stream.
+                UpstreamResponse::Stream(stream) if stream.head.is_quiet() && request.is_discovery => {
+                    RecordedResponse::whole(405, Vec::new(), Bytes::new())
+                }
+                response => response.collect().await,
+            });
         }
         if let Err(error @ (Error::NotRecorded | Error::Trimmed)) = result {
             command.set_missing(self.describe_missing(command, &request), error);
@@ -297,7 +302,7 @@ impl Calls {
             return true;
         }
         let is_cold = self.is_cold(command, pending);
-        if is_cold {
+        if is_cold && !pending.request.is_discovery {
             command.set_cold_call(pending.request);
             self.cold.lock().report(command.position, pending.request);
         }
@@ -371,7 +376,7 @@ impl Calls {
             biased;
             () = ended => Err(Error::Ended),
             result = self.logged_response(command, id) => result,
-            () = self.give_up(command, id), if command.records_all => Err(Error::NotRecorded),
+            () = self.give_up(command, id), if lane::of(&id.hash).is_some() => Err(Error::NotRecorded),
             never = self.follow_stream(command.position, pending, feed) => match never {},
             never = self.follow_claim(command.position, id), if !command.awaits_upstream(id) => match never {},
         }

@@ -45,6 +45,8 @@ const CREDENTIAL_PARAMETERS: [&str; 20] = [
 const AMBIGUOUS_PARAMETERS: [&str; 2] = ["key", "token"];
 const MIN_KEY_LENGTH: usize = 20;
 
+pub(crate) const MCP_SESSION: &str = "mcp-session-id";
+
 /// A call as the application has made it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallRequest<'a> {
@@ -68,8 +70,24 @@ impl CallRequest<'_> {
         self.target.split_once('?').unwrap_or((self.target, ""))
     }
 
+    /// Whether the call has no effect.
     pub(crate) fn is_read(&self) -> bool {
-        matches!(*self.method, Method::GET | Method::HEAD)
+        matches!(*self.method, Method::GET | Method::HEAD) || json_rpc::is_discovery(self.body)
+    }
+
+    /// Whether it asks what a service offers, which a client does once and then keeps.
+    fn is_discovery(&self) -> bool {
+        json_rpc::is_discovery(self.body)
+            || *self.method == Method::GET && self.path_and_query().0.contains("/.well-known/")
+            || self.is_listening()
+    }
+
+    /// Whether it opens the stream on which an MCP client listens for as long as it lives.
+    pub(crate) fn is_listening(&self) -> bool {
+        let has = |name: &str| self.headers.contains_key(name);
+        *self.method == Method::GET
+            && (has(MCP_SESSION) || has("mcp-protocol-version"))
+            && !has("last-event-id")
     }
 
     pub(crate) fn is_form(&self) -> bool {
@@ -94,8 +112,10 @@ pub(crate) struct RequestHash {
     pub(crate) hash: String,
     /// From generator 8, a hash of the credentials. It stays in the replica's memory.
     pub(crate) credentials: Option<String>,
-    /// If the log has no response, the request may be sent without a record.
+    /// It is a read, which may be sent without a record if only a new process makes it.
     pub(crate) may_go_direct: bool,
+    /// That is expected of it, so it needs no report, and cannot take another call's place.
+    pub(crate) is_discovery: bool,
     /// In a backtest, the upstream that takes the place of a service which has none.
     pub(crate) stand_in: Option<String>,
     pub(crate) summary: Option<RequestSummary>,
@@ -141,6 +161,7 @@ impl RequestHash {
         Self {
             upstream: request.upstream.to_owned(),
             hash: lane::join(&content, task, request.is_read().then_some(service)),
+            is_discovery: request.is_discovery(),
             credentials: Some(hash(headers.into_iter().chain([&query_credentials[..], &form_credentials]))),
             ..Self::default()
         }

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::features::calls::{self, Calls, StreamFeed, Units, UpstreamResponse, UpstreamStream};
-use crate::protocol::call_request::RequestHash;
+use crate::protocol::call_request::{RequestHash, lane};
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
 use crate::util::buffer::BufferPool;
@@ -97,8 +97,8 @@ impl RecordedUpstreams {
         let endpoint = self.clone();
         let calling = Box::pin(async move {
             let upstream = async { upstream.await.map_or_else(|status| failure(status).into(), lines) };
-            let _ =
-                sender.send(Box::pin(endpoint.record(position, name, &request, Some(feed), upstream)).await);
+            let _ = sender
+                .send(Box::pin(endpoint.record(position, hash(name, &request), Some(feed), upstream)).await);
         });
         let opening = async {
             self.background.send(calling).await.map_err(|_| CallError::Cut)?;
@@ -137,8 +137,25 @@ impl RecordedUpstreams {
             let (status, body) = upstream.await;
             UpstreamResponse::from(RecordedResponse::whole(status, Vec::new(), body))
         };
-        let response = self.record(position, name, request, None, upstream).await?;
+        let response = self.record(position, hash(name, request), None, upstream).await?;
         Ok((response.status, response.body))
+    }
+
+    /// Like [`Self::call`], under the rule that only one replica's calls have effects. Returns the body.
+    ///
+    /// # Errors
+    /// If the call is refused or not recorded.
+    pub async fn call_exclusively(
+        &self,
+        position: Position,
+        name: &str,
+        request: &[u8],
+        upstream: impl Future<Output = Bytes>,
+    ) -> Result<Bytes, CallError> {
+        let upstream = async { RecordedResponse::whole(200, Vec::new(), upstream.await).into() };
+        let mut hash = hash(name, request);
+        hash.hash = lane::join(&hash.hash, "handler", None);
+        Ok(self.record(position, hash, None, upstream).await?.body)
     }
 
     /// Like [`Self::call`], for an `upstream` that responds with a stream or else with an error status. `on_line` gets each
@@ -163,7 +180,7 @@ impl RecordedUpstreams {
             }
         };
         let (response, ()) =
-            tokio::join!(biased; self.record(position, name, request, Some(feed), upstream), reading);
+            tokio::join!(biased; self.record(position, hash(name, request), Some(feed), upstream), reading);
         let response = response?;
         if response.end() == StreamEnd::Abandoned {
             return Err(CallError::Other("was abandoned".into()));
@@ -174,22 +191,24 @@ impl RecordedUpstreams {
     async fn record(
         &self,
         position: Position,
-        name: &str,
-        request: &[u8],
+        hash: RequestHash,
         feed: Option<StreamFeed>,
         upstream: impl Future<Output = UpstreamResponse>,
     ) -> Result<RecordedResponse, CallError> {
         let mark = position.to_string();
         let command = self
             .calls
-            .command(name, Some(mark.as_bytes()))
+            .command(&hash.upstream, Some(mark.as_bytes()))
             .ok_or_else(|| CallError::Other("was passed through".into()))?;
-        let hash = RequestHash::of(name, "POST", "/", request);
         self.calls.call(&command, hash, feed, |_| upstream).await.map_err(|error| match error {
             calls::Error::Trimmed => CallError::Trimmed,
             error => CallError::Other(error.to_string()),
         })
     }
+}
+
+fn hash(upstream: &str, request: &[u8]) -> RequestHash {
+    RequestHash::of(upstream, "POST", "/", request)
 }
 
 fn failure(status: u16) -> RecordedResponse {

@@ -1,8 +1,8 @@
 //! The calls of one command in one replica: how they are numbered, and what became of them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::delivery::Place;
@@ -66,7 +66,7 @@ pub(crate) struct CommandCalls {
     pub(crate) records_all: bool,
     pub(crate) routes: Routes,
     /// Names this delivery in its claims. See [`lane`].
-    pub(super) delivery: String,
+    delivery: OnceLock<String>,
     /// Notified when the application makes a call.
     pub(super) has_called: Notify,
     upstreams: Vec<String>,
@@ -146,11 +146,7 @@ impl CommandCalls {
             is_proposed_by_class: recording.is_proposed_by_class,
             records_all: recording.records_all,
             routes: recording.routed.cloned().unwrap_or_default(),
-            delivery: if recording.records_all {
-                format!("{:08x}", random_id().as_fields().0)
-            } else {
-                String::new()
-            },
+            delivery: OnceLock::new(),
             has_called: Notify::new(),
             upstreams: upstreams.to_vec(),
             streamed: streamed.to_vec(),
@@ -166,6 +162,10 @@ impl CommandCalls {
             Some(normalized) if self.normalizes && !is_stored() => normalized,
             _ => exact,
         }
+    }
+
+    pub(super) fn delivery(&self) -> &str {
+        self.delivery.get_or_init(|| format!("{:08x}", random_id().as_fields().0))
     }
 
     pub(crate) fn records(&self, upstream: &str) -> bool {

@@ -60,7 +60,7 @@ impl Calls {
     /// Whether the call, which has no record, should start again as another task's.
     pub(super) fn adopt_alias(&self, command: &CommandCalls, pending: &PendingCall<'_>) -> bool {
         let own = &pending.request.hash;
-        command.records_all
+        lane::of(own).is_some()
             && command
                 .find_alias(own, &self.recorded_calls(command))
                 .is_some_and(|alias| command.set_alias(own, alias))
@@ -68,11 +68,9 @@ impl Calls {
 
     /// Whether the call, which has no record, fills a cache that the other replicas had filled before.
     pub(super) fn is_cold(&self, command: &CommandCalls, pending: &PendingCall<'_>) -> bool {
-        let is_metadata =
-            pending.request.summary.as_ref().is_some_and(|summary| summary.path.contains("/.well-known/"));
-        pending.request.may_go_direct
-            && self.backtest().is_none()
-            && (is_metadata || self.missed_calls(command, &pending.id).is_empty())
+        let RequestHash { may_go_direct, is_discovery, .. } = *pending.request;
+        self.backtest().is_none()
+            && (is_discovery || may_go_direct && self.missed_calls(command, &pending.id).is_empty())
     }
 
     /// Reports a GET that has gone direct, if it turns out to have taken the place of one to another origin.

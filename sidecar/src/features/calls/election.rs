@@ -211,7 +211,7 @@ impl<'a> Candidate<'a> {
         loop {
             let has_called = self.command.has_called.notified();
             if let Some(made) = self.records.get(made) {
-                return Basis { delivery: self.command.delivery.clone(), made };
+                return Basis { delivery: self.command.delivery().to_owned(), made };
             }
             has_called.await;
         }

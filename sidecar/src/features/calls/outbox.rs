@@ -21,7 +21,7 @@ use crate::protocol::note::{CallUpdate, Content, LastPiece, StreamPiece};
 
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest interval between two batches, unless one has a first or last piece, or is full.
-pub(super) const BATCH_INTERVAL: Duration = Duration::from_millis(4);
+const BATCH_INTERVAL: Duration = Duration::from_millis(4);
 /// Fits in a control entry after Base64 encoding.
 pub(super) const ENTRY_BYTES: usize = 180 << 10;
 /// What an update counts toward that limit, besides its head and data.

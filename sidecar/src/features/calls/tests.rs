@@ -14,6 +14,7 @@ use crate::protocol::calls::span::CallSpan;
 use crate::protocol::note::{Content, EndedHandlers, HistoryRecord, Note};
 use crate::replica::ports::calls::{CallRecords, DeliveryCalls, RecordedCalls, RunningHandler};
 
+mod differences;
 mod streams;
 
 /// A log with one command, and an upstream whose responses are all different.
@@ -160,7 +161,9 @@ async fn a_call_without_a_record_is_not_made_once_the_outcome_is_in_the_log() {
         assert_eq!(fixture.call(&replay, "q", 0).await, Ok("q 1".into()));
         assert_eq!(replay.command.take_missing(), None);
         assert_eq!(fixture.call(&replay, "other", 0).await, Err(Error::NotRecorded));
-        assert_eq!(replay.command.take_missing(), Some(("llm".into(), Error::NotRecorded)));
+        let missing =
+            "the call to upstream llm has changed since it was recorded, or is new, so it got status 502";
+        assert_eq!(replay.command.take_missing(), Some((missing.into(), Error::NotRecorded)));
     }
     assert_eq!(fixture.calls(), 1);
 }

@@ -14,6 +14,18 @@ pub(crate) const RPC_IDS: &str = "decree-rpc-ids";
 /// The fields in `params._meta` that a tracer adds.
 const TRACE_FIELDS: [&str; 3] = ["traceparent", "tracestate", "baggage"];
 
+/// The methods by which an MCP client connects and fills its caches. Each process does that at its own time.
+const DISCOVERY: [&str; 8] = [
+    "initialize",
+    "notifications/initialized",
+    "ping",
+    "prompts/list",
+    "resources/list",
+    "resources/templates/list",
+    "server/discover",
+    "tools/list",
+];
+
 /// An object's fields, which point into its text.
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -66,6 +78,12 @@ pub(super) fn without_ids(body: &[u8]) -> Option<Vec<&[u8]>> {
     spans.push(body.len()..body.len());
     let mut start = 0;
     Some(spans.into_iter().map(|span| &body[std::mem::replace(&mut start, span.end)..span.start]).collect())
+}
+
+/// Whether `body` only connects an MCP client, or lists what its server offers.
+pub(super) fn is_discovery(body: &[u8]) -> bool {
+    let [message] = &messages(body)[..] else { return false };
+    message.get("method").is_some_and(|method| DISCOVERY.contains(&method.get().trim_matches('"')))
 }
 
 pub(crate) fn ids(body: &[u8]) -> Ids {

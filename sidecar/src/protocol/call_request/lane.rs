@@ -4,10 +4,10 @@
 //! sent are thus those of one replica, and no replica has to own the command. The log decides that like a compare-and-swap,
 //! by the claim's [`Basis`].
 //!
-//! The rule holds within each *lane*. The GETs and HEADs for one origin form a lane, and all other calls form another. A
+//! The rule holds within each *lane*. The reads of one origin, such as GETs, form a lane, and all other calls form another. A
 //! download that only some processes need therefore delays no payment.
 //!
-//! A call's hash is `REQUEST.TASK`, followed by `.LANE` for a GET or a HEAD. Earlier generators have only `REQUEST`.
+//! A call's hash is `REQUEST.TASK`, followed by `.LANE` for a read. Earlier generators have only `REQUEST`.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use super::hash;
 
 const TAG_LENGTH: usize = 8;
 
-/// `read_from` is the origin, if the call is a GET or a HEAD.
+/// `read_from` is the origin, if the call is a read.
 pub(crate) fn join(request: &str, task: &str, read_from: Option<&str>) -> String {
     let tag = |text: &str| hash([text.as_bytes()])[..TAG_LENGTH].to_owned();
     let lane = read_from.map(|origin| format!(".{}", tag(origin))).unwrap_or_default();

@@ -12,7 +12,6 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::features::calls::outbox::BATCH_INTERVAL;
 use crate::features::calls::{Calls, Error, RecordedDelivery, StreamFeed, UpstreamResponse, UpstreamStream};
 use crate::log::memory::MemoryLog;
 use crate::log::{Log, NewEntry};
@@ -186,7 +185,7 @@ async fn every_agent_gets_the_first_line_at_once_and_the_others_within_a_batch()
         assert_eq!(received, lines(0, 100, true));
         assert!(times[0] < Duration::from_millis(15), "{times:?}");
         let longest_gap = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-        assert!(longest_gap <= BATCH_INTERVAL + Duration::from_millis(2), "{times:?}");
+        assert!(longest_gap <= Duration::from_millis(12), "{times:?}");
     }
     class.end_handlers(command).await;
     class.assert_replays(command, &lines(0, 100, true)).await;
@@ -195,8 +194,8 @@ async fn every_agent_gets_the_first_line_at_once_and_the_others_within_a_batch()
 
 #[tokio::test(start_paused = true)]
 async fn the_number_of_entries_follows_time_and_not_lines_or_calls() {
-    // Both take 10 seconds. The first needs 20 batches in a second, and the second one renewal.
-    for (model, batches) in [(model(1000, 10), 220), (model(1, 10_000), 11)] {
+    // Both take 10 seconds. The first needs 250 batches in a second, and the second one renewal.
+    for (model, batches) in [(model(10_000, 1), 2520), (model(1, 10_000), 11)] {
         let class = Class::new();
         let agent = class.agent();
         let mut deliveries = Vec::new();

@@ -433,6 +433,24 @@ fn recorded_responses_do_not_fill_the_queue_behind_a_slow_command() {
     assert_eq!((last.body(), last.removed_bytes), (&note(""), data.len()));
 }
 
+#[test]
+fn the_pieces_of_streams_do_not_hold_back_other_keys() {
+    let agent = r#"a-0 {"class":"a","callBatch":[]}"#.to_owned();
+    let piece = Body::Control(Control::Barrier(decree_wire::control::Barrier { agent }));
+    let mut fixture = Fixture::new(2, commands("a"));
+    assert_eq!(fixture.step(), ["start [1]"]);
+    let end = 4 * MAX_ENTRIES as u64;
+    for position in 2..end {
+        assert!(fixture.core.has_capacity(), "{position}");
+        fixture.append(entry(position, piece.clone()));
+        fixture.step();
+    }
+    fixture.append(entry(end, commands("ab").remove(1).entry.body));
+    assert_eq!(fixture.step(), [format!("start [{end}]")]);
+    fixture.finish(end).finish(1).step();
+    assert_eq!((fixture.core.position, fixture.core.overlap.bytes), (Some(Position(end)), 0));
+}
+
 /// Returns numbers below the given bound.
 fn generator(mut state: u64) -> impl FnMut(u64) -> u64 {
     move |bound| {

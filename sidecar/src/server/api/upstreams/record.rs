@@ -17,11 +17,11 @@ use tokio::time::{Instant, timeout};
 
 use super::exempt::is_exempt;
 use super::forward::Destination;
-use super::source::{MCP_SESSION, call_upstream};
+use super::source::call_upstream;
 use crate::features::calls::{self, Calls, CommandCalls, StreamFeed, Units};
 use crate::protocol::call_request::json_rpc::{self, Ids, RPC_IDS, Renumbering};
 use crate::protocol::call_request::summary::RequestSummary;
-use crate::protocol::call_request::{CallRequest, RequestHash};
+use crate::protocol::call_request::{CallRequest, MCP_SESSION, RequestHash};
 use crate::protocol::calls::stream::{StreamEnd, StreamHead};
 use crate::server::body::{BODY_TIMEOUT, body_timeout};
 use crate::server::listener::WritePause;
@@ -88,6 +88,7 @@ async fn resolve(
         }
         return Ok(destination.forward(Request::from_parts(parts, body.into())).await);
     }
+    let is_listening = describe(&destination, &target, &parts, &body).is_listening();
     let identifying = (Arc::clone(&command), destination.clone(), parts.clone(), body.clone());
     let (hash, client) = buffers
         .process(body.len(), move || {
@@ -104,7 +105,11 @@ async fn resolve(
     let feed = (destination.accepts_stream || !command.has_hook).then_some(feed);
     // The other agents need the response even if this application is gone.
     let calling = tokio::spawn(async move {
-        calls.call(&command, hash, feed, |key| call_upstream(destination, &command, request, key, ids)).await
+        calls
+            .call(&command, hash, feed, |key| {
+                call_upstream(destination, &command, request, key, ids, is_listening)
+            })
+            .await
     });
     if let Some((head, units)) = reader.begin().await {
         return Ok(respond_with_stream(head, units, &client));

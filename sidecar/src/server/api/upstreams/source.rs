@@ -24,7 +24,6 @@ use crate::protocol::calls::stream::{MAX_HEAD_BYTES, StreamHead, Unit};
 use crate::server::problem::Problem;
 use crate::upstream::{CALL_TIMEOUT, Error};
 
-pub(super) const MCP_SESSION: &str = "mcp-session-id";
 /// A GET's stream that sends nothing for this long may stay silent.
 const QUIET_AFTER: Duration = Duration::from_millis(100);
 /// The log's settings can name an upstream before this pod's copy of the configuration does.
@@ -37,12 +36,10 @@ pub(super) async fn call_upstream(
     mut request: Request<Bytes>,
     key: String,
     ids: Ids,
+    is_listening: bool,
 ) -> UpstreamResponse {
     let method = request.method().clone();
     let headers = request.headers_mut();
-    // An MCP client listens for notifications for as long as it lives, unless it resumes a response.
-    let is_listening = (headers.contains_key(MCP_SESSION) || headers.contains_key("mcp-protocol-version"))
-        && !headers.contains_key("last-event-id");
     // Another replica's client may not support the same encodings.
     headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     if let Ok(key) = HeaderValue::try_from(key) {
