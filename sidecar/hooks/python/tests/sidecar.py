@@ -27,7 +27,7 @@ class Handler(BaseHTTPRequestHandler):
             super().handle()
 
     def do_POST(self):
-        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        body = self.read_body()
         self.server.calls.append((self.command, self.path, body, self.headers.get_all("decree-command")))
         self.server.headers.append(self.headers)
         script = self.server.streams.get(self.path.rpartition("/")[2])
@@ -39,10 +39,16 @@ class Handler(BaseHTTPRequestHandler):
             return
         if self.server.slow:
             time.sleep(0.05)
-        if self.path.endswith("/redirect"):
+        if "/fail/" in self.path:
+            self.respond(502, b"{}", **{"decree-error": f"{self.path.rpartition('/')[2]} The service is away."})
+        elif self.path.endswith("/away"):
+            self.respond(302, b"", location=self.server.away)
+        elif self.path.endswith("/redirect"):
             self.respond(303, b"", location="/elsewhere")
         elif self.path.endswith("/login"):
             self.respond(302, b"", location="home", **{"set-cookie": "user=ann"})
+        elif self.path.endswith("/empty"):
+            self.respond(200, b"")
         elif self.path.endswith("/largest"):
             self.respond(200, LARGEST_RECORDED)
         elif self.path.endswith("/embeddings") and self.headers["x-stainless-retry-count"] == "0":
@@ -50,13 +56,21 @@ class Handler(BaseHTTPRequestHandler):
         else:
             self.respond(200, EVENTS if b'"stream":true' in body else b"{}")
 
-    do_GET = do_CONNECT = do_POST
+    do_GET = do_CONNECT = do_HEAD = do_PUT = do_POST
+
+    def read_body(self):
+        if self.headers["transfer-encoding"] != "chunked":
+            return self.rfile.read(int(self.headers.get("content-length", 0)))
+        return b"".join(iter(lambda: self.rfile.read(int(self.rfile.readline(), 16) + 2)[:-2], b""))
 
     def stream(self, script):
         self.send_response_only(200)
         self.send_header("content-type", "text/event-stream")
         self.send_header("transfer-encoding", "chunked")
-        self.send_header("decree-stream", "lines" if self.path.endswith("/lines") else "events")
+        name = self.path.rpartition("/")[2]
+        self.send_header("decree-stream", {"lines": "lines", "converse-stream": "frames"}.get(name, "events"))
+        if name == "quiet":
+            self.send_header("decree-quiet", "1")
         self.end_headers()
         for step in script:
             if step is BREAK:
@@ -73,6 +87,8 @@ class Handler(BaseHTTPRequestHandler):
         for name, value in {"content-type": "application/json", "content-length": len(body), **headers}.items():
             self.send_header(name, value)
         self.end_headers()
+        if self.command == "HEAD":
+            return
         size = max(7 if self.server.slow else 1000, len(body) // 64)
         for start in range(0, len(body), size):
             self.wfile.write(body[start : start + size])
@@ -83,6 +99,7 @@ class Sidecar(ThreadingTCPServer):
     """Lists the requests that it receives. A first attempt to create an embedding fails.
 
     `streams` maps the last segment of a path to the steps of its response: chunks, functions to call, or `BREAK`.
+    A path that ends with `/away` is redirected to the URL in `away`.
     """
 
     daemon_threads = True
@@ -91,13 +108,14 @@ class Sidecar(ThreadingTCPServer):
         self.address_family = socket.AF_UNIX if path else socket.AF_INET
         super().__init__(path or ("127.0.0.1", 0), Handler)
         self.calls, self.slow, self.stopping = [], slow, threading.Event()
-        self.headers, self.streams = [], {}
+        self.headers, self.streams, self.away = [], {}, None
         self.origin = "http://sidecar" if path else f"http://127.0.0.1:{self.server_address[1]}"
         self.upstream = f"{self.origin}/v1/upstreams/llm"
 
-    def routes(self, **prefixes):
-        """Returns the header that routes these upstreams to this server."""
-        return " ".join([self.origin.removeprefix("http://"), *(f"{name}={url}" for name, url in prefixes.items())])
+    def routes(self, *rules, **prefixes):
+        """Returns the header that routes these upstreams to this server, with these rules about addresses."""
+        entries = [f"{name}={url}" for name, url in prefixes.items()]
+        return " ".join([self.origin.removeprefix("http://"), *entries, *rules])
 
     def paths(self):
         return [path for _, path, *_ in self.calls]

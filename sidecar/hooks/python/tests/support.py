@@ -34,6 +34,12 @@ def command(entropy=ENTROPY, milliseconds=1_700_000_000_123, generator=None, pos
     return handling(f"{TOKEN} {generator or GENERATOR} {position} {milliseconds} {entropy}", **delivery)
 
 
+def recording(sidecar, *rules, position=7, label=None, **prefixes):
+    """A command of generator 8. The label `-` makes it detached."""
+    header = f"{TOKEN} 8 {position} 1700000000123 {ENTROPY}" + (f" - {label} key 0" if label else "")
+    return handling(header, routes=sidecar.routes(*rules, **prefixes))
+
+
 def read():
     return handling()
 

@@ -16,6 +16,7 @@ ADDED = {
     "5": ["monotonic_clock", "signature_nonces", "handlers"],
     "6": ["handler_calls", "real_child_entropy"],
     "7": ["child_seeds", "routed_calls", "stream_reads"],
+    "8": ["default_recording", "lasting_marks", "frames_and_quiet_streams", "temporary_names"],
 }
 
 
@@ -26,8 +27,9 @@ def test_each_generator_keeps_its_capabilities():
         assert {name for name, is_set in vars(capabilities).items() if is_set} == expected
 
 
-def test_generators_6_and_7_have_the_clocks_and_streams_of_generator_5():
+def test_generators_6_to_8_have_the_clocks_and_streams_of_generator_5():
     def observe():
         return time.time(), time.monotonic(), random.random(), uuid.uuid4(), os.urandom(8)
 
-    assert in_command(observe, generator=7) == in_command(observe, generator=6) == in_command(observe, generator=5)
+    for generator in (6, 7, 8):
+        assert in_command(observe, generator=generator) == in_command(observe, generator=5)

@@ -38,7 +38,7 @@ def is_real(seen):
 
 def test_only_a_probe_with_the_token_is_answered(connection):
     response, body = send(connection, "/.decree/hook", ("decree-hook", f"{TOKEN} probe"))
-    assert (response.status, response.headers["decree-hook"], body) == (200, "1,2,3,4,5,6,7", b"")
+    assert (response.status, response.headers["decree-hook"], body) == (200, "1,2,3,4,5,6,7,8", b"")
     response, _ = send(connection, "/.decree/hook", ("decree-hook", f"{'0' * 64} probe"))
     assert "decree-hook" not in response.headers
 
@@ -56,7 +56,7 @@ def test_an_invalid_header_is_removed_and_ignored(connection):
     for value in (
         HEADER.replace(TOKEN, "0" * 64),
         HEADER.replace(TOKEN, "\xe9" * 64),
-        HEADER.replace(" 2 ", " 8 "),
+        HEADER.replace(" 2 ", " 9 "),
         HEADER[:-2],
         f"{TOKEN} 1 7 soon {ENTROPY}",
         TOKEN,

@@ -5,7 +5,7 @@ This table is a stored format. A new version may add capabilities, but a release
 
 from __future__ import annotations
 
-GENERATORS = range(1, 8)
+GENERATORS = range(1, 9)
 
 
 class Capabilities:
@@ -46,6 +46,14 @@ class Capabilities:
         self.routed_calls = generator >= 7
         # A recorded stream is read as it arrives, one event or line at a time.
         self.stream_reads = generator >= 7
+        # Every HTTP request goes to the sidecar, which also enforces its time limits. Other TCP traffic is refused.
+        self.default_recording = generator >= 8
+        # Work keeps its command's position and routes after the grace period.
+        self.lasting_marks = generator >= 8
+        # A stream can consist of binary frames, and a quiet stream's reads hold back no other result.
+        self.frames_and_quiet_streams = generator >= 8
+        # `tempfile` draws its names from the command's entropy.
+        self.temporary_names = generator >= 8
 
 
 # The keys are the versions as the sidecar writes them.

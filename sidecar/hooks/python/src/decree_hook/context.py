@@ -132,6 +132,10 @@ class Request:
         if previous is not None:
             previous.in_flight = False
 
+    def is_detached(self) -> bool:
+        """Whether the sidecar does not wait for the handler after its response."""
+        return self.handler is not None and self.handler.label is None
+
     def grace_period(self) -> float:
         return 0.0 if self.is_replay_read else GRACE_PERIOD
 
@@ -231,6 +235,22 @@ def current_command() -> Request | None:
     return None if scope is None or scope.request.is_load else scope.request
 
 
+def marked_scope() -> Scope | None:
+    """Like `command_scope`, but from generator 8 on also after the grace period, when only the mark is left."""
+    scope = current.get()
+    if scope is None or not scope.request.is_command:
+        return None
+    if scope.request.capabilities.lasting_marks and not scope.request.is_load:
+        return scope
+    return command_scope()
+
+
+def marked_command() -> Request | None:
+    """Returns the command of the log to which the calling code's network traffic belongs."""
+    scope = marked_scope()
+    return None if scope is None or scope.request.is_load else scope.request
+
+
 def real_monotonic() -> float:
     """Reads the system's clock without counting as a read by the command."""
     return monotonic()
@@ -279,10 +299,12 @@ def capture() -> Scope | None:
     scope = current.get()
     if scope is None or not scope.request.is_command:
         return scope
-    if command_scope() is None:
+    if marked_scope() is None:
         return None
     captured = scope.copy()
     captured.entropy = stream(scope)
+    if command_scope() is None:
+        captured.expires = scope.request.expires  # `resumed` must not start the grace period again.
     return captured
 
 

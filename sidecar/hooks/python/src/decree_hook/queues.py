@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from types import CoroutineType
 
-from .context import Scope, capture, current, end_job, stream
+from .context import Scope, capture, command_scope, current, end_job, stream
 from .forks import has_forks
 from .patching import replaces
 from .threads import NEW_THREAD
@@ -65,8 +65,14 @@ def _adopt(queue: object, sender: Scope | None, item: object) -> None:
     elif sender is not None and _is_worker(queue, scope, sender, item):
         # A long-lived worker still has the scope of the request that happened to start it.
         current.set(sender.resumed(queue))
+    elif sender is None and scope.works_on is queue and _has_only_mark(scope):
+        current.set(None)
     else:
         _borrow(queue, scope)
+
+
+def _has_only_mark(scope: Scope) -> bool:
+    return scope.request.capabilities.lasting_marks and command_scope() is None
 
 
 def _is_worker(queue: object, scope: Scope, sender: Scope, item: object) -> bool:
@@ -76,7 +82,13 @@ def _is_worker(queue: object, scope: Scope, sender: Scope, item: object) -> bool
         return True
     if own.is_replay_read or other.is_replay_read:
         return False
-    if not (own.may_overlap and other.is_command and other.ended > own.began):
+    if not own.may_overlap:
+        return False
+    if other.is_command:
+        is_concurrent = other.ended > own.began
+    else:
+        is_concurrent = own.capabilities.lasting_marks and scope.works_on is queue
+    if not is_concurrent:
         return False
     # In serial delivery, a worker is recognized by outliving its command. With overlap, that command may still run.
     is_handler = scope.entropy is own.entropy and not own.responded

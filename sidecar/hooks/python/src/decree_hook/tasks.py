@@ -6,7 +6,7 @@ import sys
 from collections.abc import Coroutine
 from functools import cache, partial
 
-from .context import Scope, capture, command_scope, current, run_in
+from .context import Scope, capture, command_scope, current, marked_scope, run_in
 from .forks import fork, has_forks
 from .ordering import number
 from .patching import replaces
@@ -82,7 +82,7 @@ def _constructor(loop: Any, options: dict[str, Any]) -> Callable[..., Any] | Non
 
 
 def _start(create: Callable[..., Any], coroutine: Any, options: dict[str, Any]) -> Any:
-    scope = command_scope()
+    scope = marked_scope()
     if scope is None:
         return create(coroutine, **options)
     # Before Python 3.12, `wait_for` needs a task for what later versions run in the caller's.

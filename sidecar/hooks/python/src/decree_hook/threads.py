@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextvars import Context
 
-from .context import Scope, command_scope, current, run_in, run_job
+from .context import Scope, current, marked_scope, run_in, run_job
 from .forks import fork, has_forks
 from .ordering import number
 from .patching import replaces
@@ -19,7 +19,7 @@ NEW_THREAD = object()
 
 
 def _inherited_scope(work: object, args: Any) -> Scope | None:
-    scope = command_scope() and fork("thread", work, args if isinstance(args, (tuple, list)) else ())
+    scope = marked_scope() and fork("thread", work, args if isinstance(args, (tuple, list)) else ())
     if scope is not None:
         scope.source = NEW_THREAD
     return scope
@@ -69,7 +69,7 @@ def patch_callbacks(module: Any) -> None:
 
     @replaces(module.Future, "add_done_callback")
     def add_done_callback(self: Any, fn: Any) -> None:
-        scope = command_scope()
+        scope = marked_scope()
         own = fork("callback", fn) if scope is not None and has_forks(scope) else None
         caller = current.get()
         if caller is not None and not caller.request.is_command:
