@@ -1,5 +1,7 @@
 """Installs the hook in the test process, where many of the modules that it patches are already loaded."""
 
+import re
+import socket
 import tempfile
 from pathlib import Path
 
@@ -16,6 +18,7 @@ context.process.serving = True
 
 # These modules import the hook's servers, which must load after the hook is installed.
 from client import Client  # noqa: E402
+from decree_hook.calls import trust  # noqa: E402
 from serving import SERVERS, serve  # noqa: E402
 from sidecar import running  # noqa: E402
 from support import stage  # noqa: E402
@@ -60,6 +63,24 @@ def sidecar():
 
 
 @pytest.fixture
+def service():
+    with running() as server:
+        server.port = server.server_address[1]
+        yield server
+
+
+@pytest.fixture
+def only_loopback_is_resolved(monkeypatch):
+    resolve = socket.getaddrinfo
+
+    def getaddrinfo(host, *args, **kwargs):
+        assert host in ("127.0.0.1", b"127.0.0.1")
+        return resolve(host, *args, **kwargs)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+
+
+@pytest.fixture
 def proxy(monkeypatch):
     """A server that the proxy variables name, with a password."""
     with running() as server:
@@ -78,6 +99,15 @@ def direct_calls(tmp_path, monkeypatch):
     monkeypatch.setattr(addresses, "_known", None)
     monkeypatch.setattr(direct, "_written", {})
     return lambda: {path.name: path.read_text() for path in (tmp_path / "status").iterdir()}
+
+
+@pytest.fixture
+def blocked(direct_calls, tmp_path):
+    """Returns a function that reads the positions of the commands with a refused call, by their offsets."""
+    path = tmp_path / "blocked"
+    path.write_bytes(b"")
+    trust.publish.cache_clear()
+    return lambda: {found.start(): int(found[1]) for found in re.finditer(rb"([0-9]+)\n", path.read_bytes())}
 
 
 @pytest.fixture(scope="session")

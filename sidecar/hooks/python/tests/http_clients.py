@@ -39,18 +39,18 @@ async def each_async(urls, post):
     return str(result)
 
 
-def with_urllib(*urls, headers=()):
+def with_urllib(*urls, headers=(), timeout=TIMEOUT):
     opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
 
     def post(url):
-        with opener.open(urllib.request.Request(url, BODY, dict(headers)), timeout=TIMEOUT) as response:
+        with opener.open(urllib.request.Request(url, BODY, dict(headers)), timeout=timeout) as response:
             response.read()
             return response.url
 
     return each(urls, post)
 
 
-def with_urllib3(*urls, headers=()):
+def with_urllib3(*urls, headers=(), timeout=TIMEOUT):
     proxy = urllib.request.getproxies().get("http")
     with (
         urllib3.ProxyManager(proxy, proxy_headers={"Proxy-Authorization": "x"})
@@ -59,25 +59,25 @@ def with_urllib3(*urls, headers=()):
     ):
 
         def post(url):
-            response = pool.request("POST", url, body=BODY, headers=dict(headers), timeout=TIMEOUT, retries=1)
+            response = pool.request("POST", url, body=BODY, headers=dict(headers), timeout=timeout, retries=1)
             return urllib.parse.urljoin(url, response.geturl())
 
         return each(urls, post)
 
 
-def with_requests(*urls, headers=()):
+def with_requests(*urls, headers=(), timeout=TIMEOUT):
     with requests.Session() as session:
-        return each(urls, lambda url: session.post(url, BODY, headers=dict(headers), timeout=TIMEOUT).url)
+        return each(urls, lambda url: session.post(url, BODY, headers=dict(headers), timeout=timeout).url)
 
 
-def with_httpx(library, *urls, headers=()):
-    with library.Client(headers=dict(headers), timeout=TIMEOUT, follow_redirects=True, verify=False) as client:
+def with_httpx(library, *urls, headers=(), timeout=TIMEOUT):
+    with library.Client(headers=dict(headers), timeout=timeout, follow_redirects=True, verify=False) as client:
         return each(urls, lambda url: client.post(url, content=BODY).url)
 
 
-def with_async_httpx(library, *urls, headers=()):
+def with_async_httpx(library, *urls, headers=(), timeout=TIMEOUT):
     async def main():
-        options = {"timeout": TIMEOUT, "follow_redirects": True, "verify": False}
+        options = {"timeout": timeout, "follow_redirects": True, "verify": False}
         async with library.AsyncClient(headers=dict(headers), **options) as client:
 
             async def post(url):
@@ -88,9 +88,10 @@ def with_async_httpx(library, *urls, headers=()):
     return asyncio.run(main())
 
 
-def with_aiohttp(run, *urls, headers=()):
+def with_aiohttp(run, *urls, headers=(), timeout=TIMEOUT):
     async def main():
-        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT), trust_env=True) as session:
+        limits = aiohttp.ClientTimeout(timeout, connect=timeout, sock_read=timeout)
+        async with aiohttp.ClientSession(timeout=limits, trust_env=True) as session:
 
             async def post(url):
                 async with session.post(url, data=BODY, headers=dict(headers)) as response:

@@ -1,20 +1,17 @@
 """The reports of what a command does past the sidecar: its calls, and under `decree dev` its files."""
 
-import asyncio
 import os
 import random
-import smtplib
 import socket
 import time
 from contextlib import suppress
 
-import anyio
 import pytest
 import requests
-import uvloop
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor, SpanExporter
 
+from connectors import CONNECTORS
 from decree_hook import direct
 from http_clients import every_client, with_urllib
 from sidecar import running
@@ -23,13 +20,6 @@ from support import TIMEOUT, command, in_command, read
 
 def refund(**options):
     return command(target="/refunds/7?key=secret", **options)
-
-
-@pytest.fixture
-def service():
-    with running() as server:
-        server.port = server.server_address[1]
-        yield server
 
 
 @every_client
@@ -63,37 +53,6 @@ def test_only_a_commands_calls_past_the_sidecar_are_reported(direct_calls, sidec
         with caller:
             post(sidecar.origin)
     assert direct_calls() == {}
-
-
-async def open_connection(host, port):
-    _, writer = await asyncio.open_connection(host, port)
-    writer.close()
-    await writer.wait_closed()
-
-
-async def connect_with_anyio(host, port):
-    await (await anyio.connect_tcp(host, port)).aclose()
-
-
-def resolve_and_connect(host, port):
-    address = socket.getaddrinfo(host, port, socket.AF_INET)[0][4]
-    with socket.socket() as sock:
-        sock.connect_ex(address)
-
-
-def greet_with_smtplib(host, port):
-    with pytest.raises(smtplib.SMTPServerDisconnected):
-        smtplib.SMTP(host, port, "client", timeout=0.02)
-
-
-CONNECTORS = {
-    "smtplib": greet_with_smtplib,
-    "socket": resolve_and_connect,
-    "asyncio": lambda *address: asyncio.run(open_connection(*address)),
-    "uvloop": lambda *address: uvloop.run(open_connection(*address)),
-    "anyio": lambda *address: asyncio.run(connect_with_anyio(*address)),
-    "anyio on uvloop": lambda *address: uvloop.run(connect_with_anyio(*address)),
-}
 
 
 @pytest.mark.parametrize("connect", CONNECTORS.values(), ids=CONNECTORS)

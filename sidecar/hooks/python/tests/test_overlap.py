@@ -22,6 +22,7 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import StateGraph
 
 from decree_hook.calls import Call
+from decree_hook.calls.settings import Limits
 from decree_hook.routes import Url
 from decree_hook.servers.asgi import _serve
 from sidecar import running
@@ -34,7 +35,7 @@ STANDARD_UUIDS = [getattr(uuid, name) for name in ("uuid1", "uuid4", "uuid6", "u
 
 def mark() -> bytes:
     call = Call("POST", Url("http", "127.0.0.1", 7070, "/v1/upstreams/llm"), [], lambda: False)
-    return call.header_changes(False)["decree-command"].encode()
+    return call.header_changes(False, Limits(None))["decree-command"].encode()
 
 
 def observe() -> list[object]:

@@ -18,16 +18,7 @@ from support import TIMEOUT, command, read
 
 MODEL = "https://model.test/v1"
 
-
-@pytest.fixture(autouse=True)
-def _only_loopback_is_resolved(monkeypatch):
-    resolve = socket.getaddrinfo
-
-    def getaddrinfo(host, *args, **kwargs):
-        assert host in ("127.0.0.1", b"127.0.0.1")
-        return resolve(host, *args, **kwargs)
-
-    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+pytestmark = pytest.mark.usefixtures("only_loopback_is_resolved")
 
 
 def routed(sidecar, prefix=MODEL, **options):

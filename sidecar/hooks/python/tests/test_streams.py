@@ -21,7 +21,7 @@ from decree_hook import results, sequencer
 from decree_hook.calls import httpcore_pools
 from decree_hook.calls.streams import Units
 from sidecar import BREAK, EVENTS
-from support import TIMEOUT, command
+from support import TIMEOUT, command, recording
 
 MODEL = "https://model.test/v1"
 UNITS = [b"data: 1\n\n", b"event: a\r\ndata: 2\r\n\r\n", b"data: 3\n\n", b"rest"]
@@ -57,7 +57,11 @@ def _no_result_overtakes_another(monkeypatch, capsys):
 
 @pytest.mark.parametrize(
     ("kind", "units"),
-    [("events", [b"\n\n", b"\na\r\r\n\r\n", b"b\n\rc\n\n", b"\n"]), ("lines", [b"a\r\n", b"\n", b"b\rc\n", b"d"])],
+    [
+        ("events", [b"\n\n", b"\na\r\r\n\r\n", b"b\n\rc\n\n", b"\n"]),
+        ("lines", [b"a\r\n", b"\n", b"b\rc\n", b"d"]),
+        ("frames", [b"\0\0\0\x11" + b"\n" * 13, bytes(16), b"\0\0\1\0" + bytes(252), b"\xff" * 20]),
+    ],
 )
 def test_units_do_not_depend_on_the_pieces(kind, units):
     data = b"".join(units)
@@ -185,6 +189,24 @@ def test_parallel_streams_take_turns_until_the_end_or_the_error(sidecar, run, fi
     sidecar.streams = {"a": first(UNITS), "b": [*second(UNITS[:2]), BREAK]}
     expected = zip("abababaa", [UNITS[0], UNITS[0], UNITS[1], UNITS[1], UNITS[2], "error", UNITS[3], "end"])
     assert run(two_streams) == list(expected)
+
+
+@pytest.mark.usefixtures("blocked")
+def test_from_generator_8_a_quiet_stream_holds_back_no_other_result(sidecar, run):
+    has_result = threading.Event()
+    sidecar.streams = {"quiet": [UNITS[0], partial(has_result.wait, 2 * TIMEOUT), UNITS[1]], "a": UNITS}
+
+    async def handler(client):
+        with recording(sidecar):
+            quiet = client.read("quiet")
+            assert await quiet.__anext__() == UNITS[0]
+            waiting = asyncio.ensure_future(quiet.__anext__())
+            await asyncio.sleep(0)
+            assert [unit async for unit in client.read("a")] == UNITS
+            has_result.set()
+            return [await waiting, *[unit async for unit in quiet]]
+
+    assert run(handler) == [UNITS[1]]
 
 
 def test_a_stream_returns_its_connection_while_its_reads_wait_for_a_call_that_needs_it(sidecar, run):

@@ -42,15 +42,23 @@ PATCHES = {
         "async_waits:patch_event_loop tasks:patch_event_loop results:patch_event_loop deadlines:patch_event_loop"
     ),
     "uvloop": (
-        "async_waits:patch_uvloop tasks:patch_uvloop results:patch_uvloop deadlines:patch_uvloop sockets:patch_uvloop"
+        "async_waits:patch_uvloop tasks:patch_uvloop results:patch_uvloop deadlines:patch_uvloop sockets:patch_uvloop "
+        "sends:patch_uvloop"
     ),
     "anyio": "async_waits:patch_anyio",
     "anyio._backends._asyncio": "deadlines:patch_cancel_scopes",
     "anyio._core._eventloop": "deadlines:patch_anyio_sleep",
     "anyio.to_thread": "results:patch_anyio_threads",
-    "socket": "sockets:patch_socket",
+    "socket": "sockets:patch_socket sends:patch_socket",
+    "ssl": "sends:patch_ssl",
+    "OpenSSL.SSL": "sends:patch_pyopenssl",
+    "asyncio.selector_events": "sends:patch_transports",
+    "asyncio.sslproto": "sends:patch_tls_transports",
     "gevent._socketcommon": "sockets:patch_gevent",
+    "gevent._socket3": "sends:patch_socket",
+    "gevent.ssl": "sends:patch_ssl",
     "http.client": "calls.http_client:patch_http_client",
+    "urllib.request": "calls.http_client:patch_urllib",
     "urllib3.connectionpool": "calls.urllib3_pools:patch_pools",
     "httpcore": "calls.httpcore_pools:patch_httpcore",
     "httpcore2": "calls.httpcore_pools:patch_httpcore",

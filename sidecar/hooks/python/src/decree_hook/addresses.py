@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _socket
 import os
 
 from . import files
@@ -26,6 +27,21 @@ def is_own_class(host: str | None, port: int | None) -> bool:
 def is_local_api(port: int) -> bool:
     """Whether the sidecar's local API has this port on the loopback interface."""
     return os.environ.get("DECREE_API", "").endswith(f":{port}")
+
+
+def canonical_host(host: str) -> str:
+    """Returns one spelling for the rules about addresses, in which all names of this machine are `localhost`."""
+    host = _normalize(host)
+    family = _socket.AF_INET6 if ":" in host else _socket.AF_INET
+    try:
+        address = _socket.inet_ntop(family, _socket.inet_pton(family, host))
+    except (OSError, ValueError):
+        return host
+    return "localhost" if address in ("::1", "::", "0.0.0.0") or address.startswith("127.") else address
+
+
+def join_address(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _normalize(host: str) -> str:

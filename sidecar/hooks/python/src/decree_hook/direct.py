@@ -5,12 +5,11 @@
 
 from __future__ import annotations
 
-import os
 from contextvars import ContextVar
 
 from . import files
 from .addresses import LOOPBACK, is_local_api, is_own_class
-from .context import current_command, real_monotonic
+from .context import marked_command, real_monotonic
 from .report import describe
 from .tracers import is_called_from
 
@@ -35,7 +34,7 @@ _EXPORTERS = (
     "sentry_sdk.transport.", "sentry_sdk.worker.", "statsd.",
 )  # fmt: skip
 # These connect in the caller's thread, sometimes before there is a request.
-_BLOCKING_CLIENTS = ("decree_hook.calls.http_client.", "http.client.", "urllib3.")
+_BLOCKING_CLIENTS = ("decree_hook.calls.http_client.", "http.client.", "urllib3.", "urllib3_future.")
 
 _in_http_client: ContextVar[bool] = ContextVar("decree_in_http_client", default=False)
 # The time of the latest write, by the name of the file.
@@ -56,14 +55,22 @@ class HttpClientScope:
         _in_http_client.set(self._outer)
 
 
-def report_connection(host: str, port: int) -> None:
-    if current_command() is not None and not _in_http_client.get() and not is_called_from(_BLOCKING_CLIENTS):
-        report("tcp", host, port)
+def is_in_http_scope() -> bool:
+    return _in_http_client.get()
+
+
+def is_http_client() -> bool:
+    """Whether a connection that the calling code opens belongs to a covered HTTP client."""
+    return is_in_http_scope() or is_called_from(_BLOCKING_CLIENTS)
+
+
+def is_exporter() -> bool:
+    return is_called_from(_EXPORTERS)
 
 
 def report(scheme: str, host: str, port: int) -> None:
     """Reports the address if the calling code works for a command."""
-    command = current_command()
+    command = marked_command()
     host = host.lower()
     if command is None or not host.isprintable() or " " in host or not host:
         return
@@ -74,18 +81,10 @@ def report(scheme: str, host: str, port: int) -> None:
     now = real_monotonic()
     previous = _written.get(name)
     is_due = len(_written) < MAX_ADDRESSES if previous is None else now - previous >= REWRITE_INTERVAL
-    if is_due and not is_called_from(_EXPORTERS):
+    if is_due and not is_exporter():
         _written[name] = now
-        _write(name, f"{scheme} {host} {port} {describe(command.method, command.target)}\n")
-
-
-def _write(name: str, line: str) -> None:
-    """Replaces the file in one step, because the sidecar can read it at any time."""
-    temporary = files.path("status", f".{name}.{os.getpid()}")
-    try:
-        with open(temporary, "wb") as file:
-            file.write(line.encode(errors="replace"))
-        os.chmod(temporary, 0o644)
-        os.replace(temporary, files.path("status", name))
-    except OSError:
-        pass  # Only a warning is lost.
+        line = f"{scheme} {host} {port} {describe(command.method, command.target)}\n"
+        try:
+            files.publish_status(name, line.encode(errors="replace"))
+        except OSError:
+            pass  # Only a warning is lost.

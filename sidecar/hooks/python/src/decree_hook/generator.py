@@ -60,6 +60,10 @@ class Entropy:
             child = self._callers.setdefault(name, Entropy(seed))
         return child
 
+    def tag(self) -> str:
+        """Identifies this entropy without drawing from it: 16 bytes of SHAKE256(seed || "tag"), in hexadecimal."""
+        return _shake(b"%btag" % (self._seed or b""), 16).hex()
+
     def checkpoint(
         self, create: Callable[[Entropy], T], stream: str, save: Callable[[T], Callable[[], object]]
     ) -> Callable[[], None]:

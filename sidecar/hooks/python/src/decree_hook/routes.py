@@ -6,10 +6,16 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
+
+from .addresses import canonical_host, join_address
 
 _DEFAULT_PORTS = {"http": 80, "https": 443, "ws": 80, "wss": 443}
 UPSTREAMS_PATH = "/v1/upstreams/"
+# The upstream for every URL that is under no prefix.
+_DEFAULT_UPSTREAM = "_"
 
+_RULE = re.compile(r"(?P<sign>[-+])(?P<host>[^=]+):(?P<port>[0-9]{1,5}|\*)")
 _URL = re.compile(
     r"(?P<scheme>https?)://(?:[^/?#]*@)?(?P<host>\[[^/\]]+\]|[^:/?#]+)(?::(?P<port>[0-9]{0,5}))?(?P<target>[/?].*)?",
     re.IGNORECASE,
@@ -36,8 +42,8 @@ class Url:
 
     @property
     def authority(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return host if self.port == _DEFAULT_PORTS.get(self.scheme) else f"{host}:{self.port}"
+        address = join_address(self.host, self.port)
+        return address.rpartition(":")[0] if self.port == _DEFAULT_PORTS.get(self.scheme) else address
 
     @property
     def origin(self) -> str:
@@ -51,26 +57,42 @@ def _ascii(host: str) -> str:
         return host  # The client reports it.
 
 
-class Routes:
-    """The URL prefixes of a command's upstreams, and the address of the sidecar that serves them."""
+class _Rule:
+    """Says whether an address stays direct. Without a port, it applies to all of them."""
 
-    def __init__(self, sidecar: Url, prefixes: list[tuple[str, Url]]) -> None:
+    __slots__ = ("host", "is_direct", "port")
+
+    def __init__(self, fields: re.Match[str]) -> None:
+        self.is_direct = fields["sign"] == "-"
+        self.host = canonical_host(fields["host"])
+        self.port = None if fields["port"] == "*" else int(fields["port"])
+
+
+class Routes:
+    """The URL prefixes of a command's upstreams, the rules about addresses, and the address of the sidecar."""
+
+    def __init__(self, sidecar: Url, prefixes: list[tuple[str, Url]], rules: list[_Rule]) -> None:
         self._sidecar = sidecar
         self._prefixes = sorted(prefixes, key=lambda entry: -len(entry[1].target))
+        self._rules = rules
 
-    @classmethod
-    def parse(cls, header: str) -> Routes | None:
-        """Returns None if the header is malformed."""
+    @staticmethod
+    @lru_cache(maxsize=8)
+    def parse(header: str) -> Routes | None:
+        """Returns None if the header is malformed. Commands with equal headers share the result."""
         address, *entries = header.split(" ")
         sidecar = Url.parse(f"http://{address}")
         prefixes = []
+        rules = []
         for entry in entries:
             name, _, text = entry.partition("=")
-            prefix = Url.parse(text)
-            if prefix is None:
+            if rule := _RULE.fullmatch(entry):
+                rules.append(_Rule(rule))
+            elif prefix := Url.parse(text):
+                prefixes.append((name, prefix))
+            else:
                 return None
-            prefixes.append((name, prefix))
-        return None if sidecar is None else cls(sidecar, prefixes)
+        return None if sidecar is None else Routes(sidecar, prefixes, rules)
 
     def resolve(self, url: Url) -> Url | None:
         """Returns the sidecar's URL for `url`, or None if no prefix matches."""
@@ -78,5 +100,22 @@ class Routes:
             if prefix.origin == url.origin and url.target.startswith(prefix.target):
                 rest = url.target[len(prefix.target) :]
                 if rest[:1] in ("", "/", "?"):
-                    return Url("http", self._sidecar.host, self._sidecar.port, f"{UPSTREAMS_PATH}{name}{rest}")
+                    return self._upstream_url(name, rest)
         return None
+
+    def resolve_by_default(self, url: Url) -> Url | None:
+        """Returns the sidecar's URL for a `url` under no prefix, or None if the sidecar cannot request it."""
+        if url.scheme in ("http", "https") and url.host and url.target[:1] in ("", "/", "?"):
+            return self._upstream_url(_DEFAULT_UPSTREAM, url.target)
+        return None
+
+    def _upstream_url(self, name: str, rest: str) -> Url:
+        return Url("http", self._sidecar.host, self._sidecar.port, f"{UPSTREAMS_PATH}{name}{rest}")
+
+    def is_sidecar(self, host: str, port: int) -> bool:
+        return port == self._sidecar.port and canonical_host(host) == canonical_host(self._sidecar.host)
+
+    def leaves_direct(self, names: tuple[str, ...], port: int) -> bool:
+        """Applies the first rule that matches any of a host's `names`."""
+        hosts = [canonical_host(name) for name in names]
+        return next((rule.is_direct for rule in self._rules if rule.host in hosts and rule.port in (None, port)), False)

@@ -11,6 +11,7 @@ from ..patching import replaces
 from ..results import call_in_order, current_sequencer
 from ..routes import Url
 from . import Call, may_be_recorded, streams
+from .settings import Limits, Proxy, as_text, proxy_authorization
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,14 +20,15 @@ if TYPE_CHECKING:
 
 # An event loop has only weak references to its tasks.
 _receivers: set[object] = set()
+_SWITCHING_PROTOCOLS = 101
 
 
 class _Body:
     """A streamed body for a blocking client."""
 
-    def __init__(self, source: Any, kind: str) -> None:
+    def __init__(self, source: Any, units: streams.Units) -> None:
         self._source = source
-        self._units = streams.Units(kind)
+        self._units = units
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(partial(self._units.read, iter(self._source)), b"")
@@ -38,10 +40,10 @@ class _Body:
 class _AsyncBody:
     """A streamed body whose reads are not ordered, as under Trio."""
 
-    def __init__(self, source: Any, kind: str) -> None:
+    def __init__(self, source: Any, units: streams.Units) -> None:
         self._source = source
         self._pieces = source.__aiter__()
-        self._units = streams.Units(kind)
+        self._units = units
 
     async def _pull(self) -> bool:
         """Returns whether more may follow."""
@@ -77,8 +79,8 @@ class _OrderedBody(_AsyncBody):
     pool without those reads. The sidecar limits the size of a stream, and thereby this buffer.
     """
 
-    def __init__(self, source: Any, kind: str, loop: Any, closed_error: Exception) -> None:
-        super().__init__(source, kind)
+    def __init__(self, source: Any, units: streams.Units, loop: Any, closed_error: Exception) -> None:
+        super().__init__(source, units)
         self._loop = loop
         self._closed_error = closed_error
         self._arrived = sys.modules["asyncio"].Event()
@@ -123,20 +125,32 @@ def _sidecar_pool(pool: Any, cls: Any) -> Any:
     return pool._decree_pool
 
 
+def _proxy(pool: Any) -> Proxy | None:
+    """httpx uses a subclass of the pool for a proxy, and httpcore also has an option."""
+    option = getattr(pool, "_proxy", None)
+    url = getattr(pool, "_proxy_url", None) if option is None else option.url
+    if url is None:
+        return None
+    headers = getattr(pool, "_proxy_headers", ()) if option is None else option.headers
+    return Proxy(as_text(url.scheme), as_text(url.host), url.port, proxy_authorization(headers))
+
+
 def _prepare(module: Any, cls: Any, pool: Any, request: Any) -> tuple[Call, Any, Any]:
     """Returns the call, the pool of the class `cls` that must send it, and the request to send."""
-    scheme, host, target = (
-        part.decode("latin-1") for part in (request.url.scheme, request.url.host, request.url.target)
+    requested = Url(
+        as_text(request.url.scheme), as_text(request.url.host), request.url.port, as_text(request.url.target)
     )
-    names = [name.decode("latin-1").lower() for name, _ in request.headers]
+    names = [as_text(name).lower() for name, _ in request.headers]
     uses_unix_socket = bool(getattr(pool, "_uds", None))
-    call = Call(request.method.decode(), Url(scheme, host, request.url.port, target), names, lambda: uses_unix_socket)
-    has_proxy = any(getattr(pool, name, None) is not None for name in ("_proxy", "_proxy_url"))
-    has_own_connection = call.needs_own_connection(has_proxy)
-    changes = call.header_changes(has_own_connection)
+    call = Call(request.method.decode(), requested, names, lambda: uses_unix_socket, _proxy(pool))
+    call.check(module.ConnectError)
+    changes = call.header_changes(call.needs_own_connection, Limits(request.extensions.get("timeout", {}).get("read")))
     headers = [pair for name, pair in zip(names, request.headers) if name not in changes]
     headers += [(name.encode(), value.encode()) for name, value in changes.items() if value is not None]
-    if not has_own_connection:
+    if call.is_delegated:
+        # The dictionary belongs to the application's request, which a redirect or a retry uses again.
+        request.extensions = {**request.extensions, "timeout": {}}
+    if not call.needs_own_connection:
         request.headers = headers
         if not uses_unix_socket:
             call.report_if_direct()
@@ -152,9 +166,12 @@ def _header(response: Any, name: str) -> str:
     return next((value.decode("latin-1") for key, value in response.headers if key.lower() == wanted), "")
 
 
-def _stream_kind(call: Call, response: Any) -> str | None:
-    kind = _header(response, streams.HEADER) if call.accepts_stream else None
-    return kind if streams.is_stream(kind) else None
+def _examine(module: Any, call: Call, response: Any) -> tuple[Exception | None, streams.Units | None]:
+    """Returns the error that replaces the response, and the buffer for its stream, if it has them."""
+    if response.status == _SWITCHING_PROTOCOLS and "network_stream" in response.extensions:
+        call.guard_socket(response.extensions["network_stream"].get_extra_info("socket"))
+    header = partial(_header, response)
+    return call.failure(header, module.ReadTimeout, module.ConnectError), call.stream_units(header)
 
 
 def patch_httpcore(module: Any) -> None:
@@ -168,14 +185,26 @@ def patch_httpcore(module: Any) -> None:
         call, pool, request = _prepare(module, blocking, self, request)
         with HttpClientScope():
             response = real_handle(pool, request)
-        if kind := _stream_kind(call, response):
-            response.stream = _Body(response.stream, kind)
+        error, units = _examine(module, call, response)
+        if error is not None:
+            response.close()
+            raise error
+        if units is not None:
+            response.stream = _Body(response.stream, units)
         return response
 
-    async def fetch(call: Call, pool: Any, request: Any, loop: Any) -> Any:
+    async def send(call: Call, pool: Any, request: Any) -> tuple[Any, streams.Units | None]:
         response = await real_handle_async(pool, request)
-        if kind := _stream_kind(call, response):
-            response.stream = _OrderedBody(response.stream, kind, loop, module.ReadError("The response is closed."))
+        error, units = _examine(module, call, response)
+        if error is not None:
+            await response.aclose()
+            raise error
+        return response, units
+
+    async def fetch(call: Call, pool: Any, request: Any, loop: Any) -> Any:
+        response, units = await send(call, pool, request)
+        if units is not None:
+            response.stream = _OrderedBody(response.stream, units, loop, module.ReadError("The response is closed."))
             return response
         if not may_be_recorded(_header(response, "content-length")):
             return response
@@ -192,7 +221,7 @@ def patch_httpcore(module: Any) -> None:
         with HttpClientScope():
             if sequencer is not None:
                 return await call_in_order(sequencer, fetch(call, pool, request, sequencer.loop))
-            response = await real_handle_async(pool, request)
-        if kind := _stream_kind(call, response):
-            response.stream = _AsyncBody(response.stream, kind)
+            response, units = await send(call, pool, request)
+        if units is not None:
+            response.stream = _AsyncBody(response.stream, units)
         return response

@@ -77,7 +77,7 @@ def _reply(handler: Any, reply: Reply) -> None:
 
 def patch_http_server(module: Any) -> None:
     cls = module.BaseHTTPRequestHandler
-    real_parse = cls.parse_request
+    real_parse, real_flush = cls.parse_request, cls.flush_headers
 
     @replaces(cls, "parse_request")
     def parse_request(self: Any) -> bool:
@@ -102,6 +102,14 @@ def patch_http_server(module: Any) -> None:
         self._decree_request = request
         current.set(Scope(request))
         return True
+
+    @replaces(cls, "flush_headers")
+    def flush_headers(self: Any) -> None:
+        # The handler writes its body straight to the socket, so this is the last sign of its response.
+        request = getattr(self, "_decree_request", None)
+        if request is not None and request.is_detached() and request.capabilities.default_recording:
+            request.responded = True
+        real_flush(self)
 
     _end_after(cls, "handle_one_request")
     # The constructor serves the whole connection.
