@@ -165,6 +165,23 @@ def test_temporary_names_are_real(tmp_path):
     assert first[1] == second[1] == in_command(random.random)
 
 
+def test_from_generator_8_a_commands_temporary_names_are_repeatable(tmp_path, monkeypatch):
+    def create():
+        with tempfile.NamedTemporaryFile() as file, tempfile.TemporaryDirectory() as directory:
+            return os.path.basename(file.name), os.path.basename(directory), random.random()
+
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(tempfile, "tempdir", None)  # Only the first command searches for the directory.
+    first = in_command(create, generator=8)
+    assert in_command(create, generator=8) == first
+    assert first[:2] == ("tmprlnp5jzo", "tmprnxy02pj")
+    assert in_command(create, generator=8, entropy="ab" * 32)[0] != first[0]
+    older = in_command(create, generator=7)
+    assert older[0] not in (first[0], in_command(create, generator=7)[0])
+    assert older[2] == first[2]
+    assert create()[0] != create()[0]
+
+
 def test_an_import_does_not_draw_from_the_command(tmp_path, monkeypatch):
     (tmp_path / "lazily_imported.py").write_text("import uuid\nID = str(uuid.uuid4())\n")
     monkeypatch.syspath_prepend(tmp_path)

@@ -16,7 +16,7 @@ PATCHES = {
     "datetime": "clock:patch_datetime",
     "os": "entropy:patch_os",
     "random": "stdlib_random:patch_random",
-    "tempfile": "stdlib_random:patch_tempfile",
+    "tempfile": "temporary_names:patch_tempfile",
     "uuid": "uuids:patch_uuid",
     "_sqlite3": "sqlite:patch_sqlite",
     "numpy.random.bit_generator": "numpy_random:patch_seeding",

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from .generator import Entropy
 
 # Libraries that only draw for their caller. Pydantic does so for a `default_factory`.
-_WRAPPERS = (*INTERMEDIARIES, "fastuuid.", "nanoid.", "numpy.", "pydantic.", "shortuuid.", "uuid6.")
+_WRAPPERS = (*INTERMEDIARIES, "fastuuid.", "nanoid.", "numpy.", "pydantic.", "shortuuid.", "tempfile.", "uuid6.")
 # These belong to the function that runs them. From Python 3.12 on, most have no frame.
 _COMPREHENSIONS = ("<dictcomp>", "<genexpr>", "<listcomp>", "<setcomp>")
 # A program can generate any number of functions.

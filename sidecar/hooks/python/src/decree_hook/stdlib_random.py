@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 from .checkpoints import rewind, with_checkpoint
 from .entropy import for_checkpoint, for_simulation
-from .generator import Entropy, real_urandom
+from .generator import Entropy
 from .patching import rebind, replaces
 
 TYPE_CHECKING = False
@@ -92,9 +92,3 @@ def patch_random(module: Any) -> None:
     stale = [getattr(module, name) for name in names]
     rebind({id(function): getattr(hidden, name) for name, function in zip(names, stale)})
     os.register_at_fork(after_in_child=hidden.seed)
-
-
-def patch_tempfile(module: Any) -> None:
-    """Keeps temporary names real: replicas may share a directory, and a collision would cost an extra draw."""
-    base = module._Random
-    module._Random = lambda: base(real_urandom(32))
