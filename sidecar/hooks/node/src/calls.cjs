@@ -8,13 +8,15 @@ const { subscribe } = require('node:diagnostics_channel');
 const { Agent, ClientRequest } = require('node:http');
 const { isOwnClass } = require('./addresses.cjs');
 const { patch, superOf } = require('./patch.cjs');
-const { hasHeader, headerList } = require('./targets.cjs');
-const { currentContext } = require('./tracking.cjs');
+const { hasHeader, headerList, headerValue, withoutHeaders } = require('./targets.cjs');
+const { callingContext } = require('./tracking.cjs');
+const { recordingContext } = require('./traffic.cjs');
 
 /** @typedef {import('./targets.cjs').Target} Target */
+/** @typedef {Record<string, string>} Mark The headers that say who makes a call. */
 
 const HEADER_NAME = 'decree-command';
-const HEADER_LINES = new RegExp(`(?<=^|\n)${HEADER_NAME}:.*\r\n`, 'gi');
+const TASK_HEADER = 'decree-task';
 const PATH_PREFIX = '/v1/upstreams/';
 const BARRIER_PATH = /^\/v1\/barrier(?:\?|$)/;
 const READ_HEADER = 'decree-read';
@@ -24,13 +26,13 @@ const LOOPBACK_HOST = /^(?:127\.0\.0\.1|localhost|::1)$/i;
 /**
  * The marks of requests that have been created but not sent yet.
  *
- * @type {WeakMap<object, string>}
+ * @type {WeakMap<object, Mark>}
  */
 const marks = new WeakMap();
 /**
  * For each request of `node:http`, the mark that it gets if it is for the class's own address.
  *
- * @type {WeakMap<object, string | undefined>}
+ * @type {WeakMap<object, Mark | undefined>}
  */
 const ownReadMarks = new WeakMap();
 /**
@@ -47,15 +49,22 @@ function hookCalls() {
   subscribe('undici:client:sendHeaders', markOnUnixSocket);
 }
 
-function currentMark() {
-  const command = currentContext()?.command;
-  return command?.isInLog ? command.position : 'none';
+/**
+ * @param {string} path That of a request for the sidecar or the own class.
+ * @returns {Mark}
+ */
+function currentMark(path) {
+  const command = callingContext()?.command;
+  const mark = { [HEADER_NAME]: command?.isInLog ? command.position : 'none' };
+  const context = isUpstreamPath(path) ? recordingContext() : undefined;
+  if (context === undefined) return mark;
+  return { ...mark, [TASK_HEADER]: context.generator.identity(), ...(context.command.isDetached && { 'decree-detached': '1' }) };
 }
 
 /** Returns nothing unless the running code's requests to its own class get a mark. */
 function currentOwnReadMark() {
-  const command = currentContext()?.command;
-  return command?.isInLog && command.has('ownReads') ? command.position : undefined;
+  const command = callingContext()?.command;
+  return command?.isInLog && command.has('ownReads') ? { [HEADER_NAME]: command.position } : undefined;
 }
 
 /** Covers `node:http`, and so axios, got and node-fetch. */
@@ -66,18 +75,18 @@ function hookClientRequests() {
 
   // The constructor sets `Host`, so this sees who creates the request. Other code may write its body later.
   prototype.setHeader = function setHeader(/** @type {unknown[]} */ ...args) {
-    if (isLocal(this) && !marks.has(this)) marks.set(this, currentMark());
+    if (isLocal(this) && !marks.has(this)) marks.set(this, currentMark(String(this.path)));
     if (!ownReadMarks.has(this)) ownReadMarks.set(this, currentOwnReadMark());
     return Reflect.apply(parent.setHeader, this, args);
   };
 
   prototype._storeHeader = function _storeHeader(/** @type {string} */ firstLine, /** @type {any} */ headers) {
-    const isMarked = isLocal(this) && needsMark(String(this.path), headers);
-    const mark = isMarked ? marks.get(this) ?? currentMark() : ownReadMark(this, headers);
+    const isForApi = isLocal(this) && needsMark(String(this.path), headers);
+    const mark = isForApi ? marks.get(this) ?? currentMark(String(this.path)) : ownReadMark(this, headers);
     if (mark !== undefined) {
       // An object is the request's own table of headers, which `setHeader` updates.
-      if (headers && !Array.isArray(headers)) this.setHeader(HEADER_NAME, mark);
-      else headers = markList(headerList(headers), mark);
+      if (!headers || Array.isArray(headers)) headers = markList(headerList(headers), mark);
+      else for (const [name, value] of Object.entries(mark)) this.setHeader(name, value);
     }
     return parent._storeHeader.call(this, firstLine, headers);
   };
@@ -102,9 +111,7 @@ function ownReadMark(request, headers) {
 
 /** @param {any} headers A list, or a table with lowercase keys. */
 function hostHeader(headers) {
-  if (!Array.isArray(headers)) return String(headers?.host?.[1]);
-  const list = headerList(headers);
-  return String(list.find((_, index) => index % 2 === 1 && String(list[index - 1]).toLowerCase() === 'host'));
+  return String(Array.isArray(headers) ? headerValue(headers, 'host') : headers?.host?.[1]);
 }
 
 /** @param {any} request A `ClientRequest`. */
@@ -133,12 +140,13 @@ function markUndiciRequest({ request }) {
   const { origin, path, headers } = request;
   const isOwnRead = currentOwnReadMark() !== undefined && isOwnOrigin(String(origin));
   if (!isOwnRead && !needsMark(path, headers)) return;
+  const mark = currentMark(path);
   if (!isOwnRead && !LOOPBACK_ORIGIN.test(origin)) {
-    if (String(origin).startsWith('http:')) marks.set(request, currentMark());
+    if (String(origin).startsWith('http:')) marks.set(request, mark);
     return;
   }
   // In undici 5 the headers are already text.
-  request.headers = typeof headers === 'string' ? markText(headers, currentMark()) : markList(headers, currentMark());
+  request.headers = typeof headers === 'string' ? markText(headers, mark) : markList(headers, mark);
 }
 
 /** @param {string} origin */
@@ -165,19 +173,32 @@ function markOnUnixSocket({ request, headers, socket }) {
 
 /**
  * @param {unknown[]} headers Alternating names and values.
- * @param {string} mark
+ * @param {Mark} mark
  */
 function markList(headers, mark) {
-  const others = headers.filter((_, index) => String(headers[index - (index % 2)]).toLowerCase() !== HEADER_NAME);
-  return [...others, HEADER_NAME, mark];
+  if (isMarked(headers, mark)) return headers;
+  return [...withoutHeaders(headers, Object.keys(mark)), ...headerList(mark)];
 }
 
 /**
  * @param {string} headers Complete lines.
- * @param {string} mark
+ * @param {Mark} mark
  */
 function markText(headers, mark) {
-  return `${headers.replace(HEADER_LINES, '')}${HEADER_NAME}: ${mark}\r\n`;
+  const lines = headers.split('\r\n').slice(0, -1);
+  if (isMarked(lines.map((line) => line.split(': ', 2)), mark)) return headers;
+  const others = lines.filter((line) => !Object.hasOwn(mark, line.split(':', 1)[0].toLowerCase()));
+  return [...others, ...Object.entries(mark).map((pair) => pair.join(': ')), ''].join('\r\n');
+}
+
+/**
+ * A routed request already has the mark, and its task may have a suffix.
+ *
+ * @param {unknown[]} headers
+ * @param {Mark} mark
+ */
+function isMarked(headers, mark) {
+  return TASK_HEADER in mark && Boolean(headerValue(headers, TASK_HEADER)?.startsWith(mark[TASK_HEADER]));
 }
 
 /** @param {Target} target */
@@ -194,4 +215,4 @@ function isForSidecar({ scheme, host, path }) {
   return scheme === 'http' && LOOPBACK_HOST.test(host) && needsMark(path, undefined);
 }
 
-module.exports = { currentMark, hookCalls, isForSidecar, isUpstreamCall, isUpstreamPath };
+module.exports = { TASK_HEADER, currentMark, hookCalls, isForSidecar, isUpstreamCall, isUpstreamPath };

@@ -1,7 +1,7 @@
 // What each generator does. A log names its generator, so a released row must never change.
 'use strict';
 
-const GENERATOR_VERSIONS = [1, 2, 3, 4, 5, 6, 7];
+const GENERATOR_VERSIONS = [1, 2, 3, 4, 5, 6, 7, 8];
 
 /** The first generator that has each capability. All later ones have it too. */
 const FIRST_GENERATOR = {
@@ -35,6 +35,14 @@ const FIRST_GENERATOR = {
   routedCalls: 7,
   /** `fetch` accepts a recorded response as a stream, and each read returns one event or line. */
   streamedCalls: 7,
+  /** Every HTTP call goes to the sidecar with its task, time limits and proxy. Other traffic is refused. */
+  recordedByDefault: 8,
+  /** Work that has lost the command's values keeps its position and routes. */
+  lateCalls: 8,
+  /** The reads of a stream with `decree-quiet` hold back neither other results nor the end of the handler. */
+  quietStreams: 8,
+  /** `fs.mkdtemp` draws its names from the command's entropy. */
+  temporaryNames: 8,
 };
 
 /** @typedef {keyof typeof FIRST_GENERATOR} Capability */

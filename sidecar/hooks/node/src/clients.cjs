@@ -1,4 +1,4 @@
-// Keeps what HTTP clients do only when they are new, busy or slow from shifting a command's values.
+// Keeps what HTTP clients do only when they are new, busy or slow from shifting a command's values or failing its calls.
 'use strict';
 
 const { code } = require('./rewrite.cjs');
@@ -22,6 +22,18 @@ const CLIENT_RULES = [
     marker: '.handler)',
     pattern: () => code`(?<=!)ID\.dispatch\(<item>\.opts, <item>\.handler\)`,
     rewrite: (text, { item }) => `${RUNTIME}.dequeued(${item},()=>${text})`,
+  },
+  {
+    // Without redirects, axios runs a timer of its own beside the request's timeout.
+    marker: 'connectPhaseTimer = setTimeout',
+    pattern: () => code`(?<=connectPhaseTimer = )setTimeout\(ID, ID\)(?=; \} <request>\.setTimeout\()`,
+    rewrite: (text, { request }) => `${RUNTIME}.isTimedBySidecar(${request})?undefined:${text}`,
+  },
+  {
+    // For HTTP/2, the AWS SDK signs `:authority` instead of `host`. HTTP/1.1 cannot carry that header.
+    marker: ':authority',
+    pattern: () => code`(?<=\.indexOf\(["']h2["']\) >= 0 && )!<request>\.headers\[["']:authority["']\]`,
+    rewrite: (text, { request }) => `!${RUNTIME}.leavesHttp2(${request})&&${text}`,
   },
 ];
 

@@ -58,6 +58,14 @@ class Command {
    * @type {import('./routing.cjs').Routes | undefined}
    */
   routes;
+  /** Whether the route's work after the response is not tracked. */
+  isDetached = false;
+  /**
+   * Kept until the command ends.
+   *
+   * @type {import('node:http').ServerResponse | undefined}
+   */
+  response;
   #version;
   #logTime;
   #orderedUuids = 0n;
@@ -91,6 +99,15 @@ class Command {
     return this.gracePeriod?.hasEnded === true;
   }
 
+  /** Whether its work names it in calls for ever. */
+  get keepsMark() {
+    return this.isInLog && this.has('lateCalls');
+  }
+
+  get hasResponded() {
+    return this.response?.writableEnded ?? true;
+  }
+
   /** Returns a version 6 UUID that is greater than all earlier ones: the log time, 40 bits of position, and a count. */
   nextOrderedUuid() {
     const time = BigInt(this.#logTime) * 10_000n + GREGORIAN_OFFSET;
@@ -108,6 +125,15 @@ class Command {
 
 /** A clock and a generator. A command has one main context, and one more for each branch and each timer's callback. */
 class Context {
+  /** Whether this context only marks calls, and gives the real clock and real randomness. */
+  isLate = false;
+  /**
+   * Set in the context in which `fetch` works on a call to an upstream.
+   *
+   * @type {import('./fetch-calls.cjs').FetchCall | undefined}
+   */
+  call;
+
   /**
    * @param {Clock} clock
    * @param {Generator} generator
@@ -129,7 +155,18 @@ class Context {
 
   /** Returns a context with the same clock and random values, by which the hook can recognize the work of one call. */
   copy() {
-    return new Context(this.clock, this.generator);
+    const copy = new Context(this.clock, this.generator);
+    copy.isLate = this.isLate;
+    copy.call = this.call;
+    return copy;
+  }
+
+  /** Returns the context for work that no longer gets the command's values, or `undefined` if it loses the mark too. */
+  late() {
+    if (!this.command.keepsMark) return undefined;
+    const late = this.copy();
+    late.isLate = true;
+    return late;
   }
 }
 

@@ -4,6 +4,7 @@
 const { createHash } = require('node:crypto');
 
 const ENTROPY_BYTES = 32;
+const IDENTITY_BYTES = 12;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);
 
@@ -73,6 +74,11 @@ class Generator {
     this.#seed();
     this.#branches.set(name, branch);
     return branch;
+  }
+
+  /** Returns a name that is equal for generators with equal entropy. It draws nothing, and reveals no value. */
+  identity() {
+    return shake256(Buffer.concat([this.#seed(), Buffer.from('identity')]), IDENTITY_BYTES).toString('hex');
   }
 
   #seed() {

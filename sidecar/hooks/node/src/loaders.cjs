@@ -6,6 +6,7 @@ const Module = require('node:module');
 const { AGENT_RULES } = require('./agents.cjs');
 const { CACHE_RULES } = require('./caches.cjs');
 const { CLIENT_RULES } = require('./clients.cjs');
+const { guardDriver } = require('./drivers.cjs');
 const { ID_RULES } = require('./id-libraries.cjs');
 const { warnIfMismatched } = require('./mismatches.cjs');
 const { watchNextCache } = require('./next-cache.cjs');
@@ -42,6 +43,7 @@ function hookLoaders() {
     noteFile(String(filename));
     const result = runIn(undefined, compile, this, [adapt(source, String(filename)), filename, ...rest]);
     adaptQueueExports(this, String(filename));
+    guardDriver(this, String(filename));
     watchNextCache(this, String(filename));
     return result;
   });

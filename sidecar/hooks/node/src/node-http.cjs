@@ -5,39 +5,16 @@
 
 const http = require('node:http');
 const https = require('node:https');
-const { connect } = require('node:net');
 const { urlToHttpOptions } = require('node:url');
-const { directRequest, whileConnecting } = require('./direct-calls.cjs');
+const { coveredRequests } = require('./connections.cjs');
+const { DetourAgent, RefusingAgent } = require('./detour-agent.cjs');
+const { directRequest } = require('./direct-calls.cjs');
 const { patch } = require('./patch.cjs');
+const { agentProxy, isProxyAgent, proxyUrl } = require('./proxies.cjs');
+const { refuseTunnel } = require('./refusals.cjs');
 const { findDetour } = require('./routing.cjs');
-const { createTarget, hasHeader, parseTarget } = require('./targets.cjs');
-
-/** Connects one request to the sidecar, without TLS. */
-class DetourAgent extends http.Agent {
-  /**
-   * @param {import('./routing.cjs').Detour} detour
-   * @param {string} protocol A request refuses an agent for another protocol than its own.
-   */
-  constructor(detour, protocol) {
-    super();
-    this.detour = detour;
-    this.protocol = protocol;
-    this.defaultPort = protocol === 'https:' ? 443 : 80;
-  }
-
-  /**
-   * Passes on the socket once it is connected, like one from a pool. Clients would otherwise wait for a TLS handshake.
-   *
-   * @param {unknown} _options
-   * @param {(error: Error | null, socket?: any) => void} [callback]
-   * @returns {any}
-   */
-  createConnection(_options, callback = () => {}) {
-    const { host, port } = this.detour.target;
-    const socket = connect({ host, port, noDelay: true }, () => callback(null, socket.off('error', callback)));
-    socket.once('error', callback);
-  }
-}
+const { createTarget, hasHeader, headerValue, originOf, parseTarget } = require('./targets.cjs');
+const { whileConnecting } = require('./traffic.cjs');
 
 function hookNodeHttp() {
   for (const name of ['get', 'request']) {
@@ -50,6 +27,9 @@ function hookNodeHttp() {
     // An object is the request's own table of headers, whose values are pairs.
     const list = Array.isArray(headers) ? headers : Object.values(headers ?? {});
     return storeHeader.call(this, `${this.method} ${detour.target.path} HTTP/1.1\r\n`, detour.headers(list));
+  });
+  patch(http.Agent.prototype, 'addRequest', (addRequest) => function (request, ...rest) {
+    return addRequest.call(request.agent instanceof DetourAgent ? request.agent : this, request, ...rest);
   });
 }
 
@@ -71,20 +51,35 @@ function coverRequests(start, defaultProtocol) {
     const agent = options.agent ?? (protocol === 'https:' ? https : http).globalAgent;
     if (options.socketPath || agent.options?.socketPath) return start.apply(this, args);
 
-    const method = String(options.method).toUpperCase();
+    const method = String(options.method || 'GET').toUpperCase();
     const path = String(options.path || '/');
     // A request for a proxy has the whole URL as its path.
     const proxied = parseTarget(path);
     const port = options.port || options.defaultPort;
-    const target = proxied ?? createTarget(protocol, options.hostname || options.host || 'localhost', port, path);
+    const server = createTarget(protocol, options.hostname || options.host || 'localhost', port, path);
+    const target = proxied ?? server;
     const leavesHttp = method === 'CONNECT' || hasHeader(options.headers, 'upgrade');
-    const detour = leavesHttp ? undefined : findDetour(target, () => proxied !== undefined || isProxyAgent(agent));
+    const refusal = leavesHttp ? refuseTunnel(method, target) : undefined;
+    if (refusal !== undefined) return start.apply(this, withAgent(args, new RefusingAgent(refusal, protocol)));
+
+    const detour = leavesHttp ? undefined : findDetour(target, {
+      method,
+      signal: options.signal,
+      usesProxy: () => proxied !== undefined || isProxyAgent(agent),
+      proxyUrl: () => {
+        if (proxied === undefined) return agentProxy(agent, target);
+        return proxyUrl(originOf(server), headerValue(options.headers, 'proxy-authorization'));
+      },
+    });
     if (detour === undefined) directRequest(method, target)?.();
-    else args = withAgent(args, new DetourAgent(detour, protocol));
+    else args = withAgent(args, new DetourAgent(detour, protocol, options.agent));
+    // Any connection besides that to the sidecar must be refused.
+    if (detour?.limits !== undefined) return start.apply(this, args);
 
     /** @type {http.ClientRequest | undefined} */
     let request;
-    return whileConnecting(() => !request?.socket && !request?.destroyed, () => (request = start.apply(this, args)));
+    whileConnecting(() => !request?.socket && !request?.destroyed, () => coveredRequests.add(request = start.apply(this, args)));
+    return request;
   };
 }
 
@@ -115,22 +110,12 @@ function isUrl(value) {
 
 /**
  * @param {any[]} args
- * @param {DetourAgent} agent
+ * @param {http.Agent} agent
  */
 function withAgent(args, agent) {
   const index = isUrl(args[0]) ? 1 : 0;
   if (typeof args[index] === 'function') return args.toSpliced(index, 0, { agent });
   return args.toSpliced(index, 1, { ...args[index], agent });
-}
-
-/**
- * Proxy agents share no interface, but all keep a setting such as `proxy` or `proxyEnv`. Any other agent is left alone,
- * because it may lead to the sidecar's Unix socket.
- *
- * @param {any} agent
- */
-function isProxyAgent(agent) {
-  return Object.entries({ ...agent, ...agent.options }).some(([name, value]) => /proxy/i.test(name) && value);
 }
 
 module.exports = { hookNodeHttp, sentPath };

@@ -28,4 +28,32 @@ function superOf(prototype) {
   return Object.create(Object.getPrototypeOf(prototype), Object.getOwnPropertyDescriptors(prototype));
 }
 
-module.exports = { patch, superOf };
+/**
+ * undici and Node.js keep state and inner methods under symbols that they do not export.
+ *
+ * @param {object} owner
+ * @param {string} description
+ */
+function findSymbol(owner, description) {
+  return Object.getOwnPropertySymbols(owner).find((symbol) => symbol.description === description);
+}
+
+/**
+ * @param {any} owner
+ * @param {string} description
+ */
+function symbolValue(owner, description) {
+  const key = findSymbol(owner, description);
+  return key && owner[key];
+}
+
+/**
+ * Returns the path of a module's file within the innermost `node_modules`.
+ *
+ * @param {string} filename
+ */
+function packagePath(filename) {
+  return filename.slice(filename.lastIndexOf('/node_modules/') + '/node_modules/'.length);
+}
+
+module.exports = { findSymbol, packagePath, patch, superOf, symbolValue };

@@ -4,10 +4,10 @@
 // behind a read would get real values, and a read that waits behind a command would use up the command's.
 'use strict';
 
-const { patch } = require('./patch.cjs');
+const { packagePath, patch } = require('./patch.cjs');
 const { code } = require('./rewrite.cjs');
 const { RUNTIME } = require('./runtime.cjs');
-const { bind, currentContext, runIn } = require('./tracking.cjs');
+const { bind, callingContext, runIn } = require('./tracking.cjs');
 
 /**
  * Rules for queues that are private to a module, or that are published as ES modules.
@@ -64,7 +64,7 @@ const ADAPTERS = new Map([
  * @param {string} filename
  */
 function adaptQueueExports(module, filename) {
-  const adapter = ADAPTERS.get(filename.slice(filename.lastIndexOf('/node_modules/') + '/node_modules/'.length));
+  const adapter = ADAPTERS.get(packagePath(filename));
   try {
     adapter?.(module);
   } catch {
@@ -141,7 +141,7 @@ function followTasks(create, spreadsArrays) {
         if (typeof queue.length === 'function' && queue.length() === 0) waiting.clear();
         for (const task of spreadsArrays && Array.isArray(data) ? data : [data]) {
           const contexts = waiting.get(task) ?? [];
-          contexts.push(currentContext());
+          contexts.push(callingContext());
           waiting.set(task, contexts);
         }
         return add.call(this, data, ...rest.map(bind));

@@ -5,6 +5,8 @@ const { subscribe } = require('node:diagnostics_channel');
 const { isUpstreamPath } = require('./calls.cjs');
 const { sentPath } = require('./node-http.cjs');
 const { realTime } = require('./operations.cjs');
+const { isQuiet } = require('./streams.cjs');
+const { currentContext } = require('./tracking.cjs');
 const { currentWork } = require('./work.cjs');
 
 /** How long a handler waits for a connection, for a reply on it, or for a response's body. These may never come. */
@@ -18,6 +20,8 @@ const undiciReplies = new WeakMap();
 /** An operation that is pending until it is finished, its deadline passes, or its connection is destroyed. */
 class Reply {
   isUpstreamCall = false;
+  /** @type {import('./command.cjs').Command | undefined} */
+  command;
   #deadline = Infinity;
   #connection;
   /** @type {import('./work.cjs').Work | undefined} */
@@ -89,7 +93,10 @@ class SocketReplies {
 
 function hookReplies() {
   subscribe('undici:request:create', followUndiciRequest);
-  subscribe('undici:request:headers', (/** @type {any} */ { request }) => undiciReplies.get(request)?.limit(REPLY_LIMIT_MS));
+  subscribe('undici:request:headers', (/** @type {any} */ { request, response }) => {
+    const reply = undiciReplies.get(request)?.limit(REPLY_LIMIT_MS);
+    if (isQuiet(response.headers, reply?.command)) reply?.finish();
+  });
   for (const channel of ['undici:request:trailers', 'undici:request:error']) {
     subscribe(channel, (/** @type {any} */ { request }) => undiciReplies.get(request)?.finish());
   }
@@ -102,6 +109,7 @@ function followUndiciRequest({ request }) {
   if (work === undefined || request.upgrade || request.method === 'CONNECT') return;
   const reply = new Reply();
   reply.isUpstreamCall = isUpstreamPath(request.path);
+  reply.command = currentContext()?.command;
   undiciReplies.set(request, reply.addTo(work));
 }
 
@@ -114,10 +122,11 @@ function followClientRequest({ request }) {
   const work = currentWork();
   if (work === undefined) return;
   const reply = new Reply(request);
+  const command = currentContext()?.command;
   work.addOperation({
     isUpstreamCall: isUpstreamPath(sentPath(request)),
     isPending() {
-      if (request.res) reply.limit(REPLY_LIMIT_MS);
+      if (request.res) reply.limit(isQuiet(request.res.rawHeaders, command) ? 0 : REPLY_LIMIT_MS);
       return !request.res?.complete && reply.isPending();
     },
   });

@@ -1,10 +1,12 @@
 // Writes the hook's warnings to the application's standard error, and passes some of them to the sidecar.
 'use strict';
 
-const { chmodSync, writeFileSync, writeSync } = require('node:fs');
+const { chmodSync, renameSync, writeFileSync, writeSync } = require('node:fs');
 const path = require('node:path');
+const { THIS_PROCESS } = require('./identity.cjs');
 const { realTime } = require('./operations.cjs');
 
+const STATUS_DIRECTORY = path.join(__dirname, '../status');
 const REPEAT_INTERVAL_MS = 60_000;
 
 /**
@@ -45,7 +47,7 @@ function report(kind, message) {
  * @param {'w' | 'a'} flag
  */
 function writeStatus(name, text, flag = 'w') {
-  const file = path.join(__dirname, '../status', name);
+  const file = path.join(STATUS_DIRECTORY, name);
   try {
     writeFileSync(file, text, { flag });
     chmodSync(file, 0o644);
@@ -54,4 +56,20 @@ function writeStatus(name, text, flag = 'w') {
   }
 }
 
-module.exports = { REPEAT_INTERVAL_MS, report, warn, writeStatus };
+/**
+ * The same in one step, so that the sidecar never reads a part of the text.
+ *
+ * @param {string} name
+ * @param {string} text
+ */
+function replaceStatus(name, text) {
+  const draft = `.${name}-${THIS_PROCESS}`;
+  writeStatus(draft, text);
+  try {
+    renameSync(path.join(STATUS_DIRECTORY, draft), path.join(STATUS_DIRECTORY, name));
+  } catch {
+    // Another user's process may own the file.
+  }
+}
+
+module.exports = { REPEAT_INTERVAL_MS, replaceStatus, report, warn, writeStatus };

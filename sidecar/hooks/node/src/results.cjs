@@ -5,9 +5,8 @@ const { AsyncResource } = require('node:async_hooks');
 const crypto = require('node:crypto');
 const fs = require('node:fs');
 const zlib = require('node:zlib');
-const { isUpstreamCall } = require('./calls.cjs');
 const { patch } = require('./patch.cjs');
-const { findRoute } = require('./routing.cjs');
+const { reachesUpstream } = require('./routing.cjs');
 const { CALL_HOLD_LIMIT_MS, JOB_HOLD_LIMIT_MS, Sequencer } = require('./sequencer.cjs');
 const { StreamableCall } = require('./streams.cjs');
 const { fetchTarget } = require('./targets.cjs');
@@ -121,7 +120,7 @@ function orderFetch() {
 /** @param {unknown} resource The first argument of `fetch`. */
 function callsUpstream(resource) {
   const target = fetchTarget(resource);
-  return target !== undefined && (isUpstreamCall(target) || findRoute(target) !== undefined);
+  return target !== undefined && reachesUpstream(target);
 }
 
 /**

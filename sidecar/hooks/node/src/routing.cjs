@@ -1,38 +1,77 @@
 // Decides which HTTP requests go to the sidecar instead of where their client would send them.
 //
-// From generator 7 on, that is a command's request for a URL under the prefix of a recorded upstream. It is also any
-// request that names the sidecar, but that its client would send to a proxy.
+// From generator 7 on, that is a command's request for a URL under the prefix of a recorded upstream. From generator 8 on,
+// it is every request of a command that does not stay direct. It is also any request that names the sidecar, but that its
+// client would send to a proxy.
 'use strict';
 
-const { currentMark, isForSidecar } = require('./calls.cjs');
-const { authorityOf, headerList, originOf, parseTarget } = require('./targets.cjs');
-const { currentContext } = require('./tracking.cjs');
+const { AddressRules, isSameAddress } = require('./address-rules.cjs');
+const { TASK_HEADER, currentMark, isForSidecar, isUpstreamCall } = require('./calls.cjs');
+const { authorityOf, headerList, originOf, parseTarget, withoutHeaders } = require('./targets.cjs');
+const { nextTask } = require('./tasks.cjs');
+const { TimeLimits, deadlinesOf } = require('./time-limits.cjs');
+const { callingContext } = require('./tracking.cjs');
+const { needsRecord, recordingContext } = require('./traffic.cjs');
+const { shareTrust } = require('./trust.cjs');
 
 /** @typedef {import('./targets.cjs').Target} Target */
 
 const ROUTES_HEADER = 'decree-hook-routes';
-const REPLACED_HEADERS = new Set([
+/** The upstream of the calls that no prefix covers. */
+const DEFAULT_UPSTREAM = '_';
+const REPLACED_HEADERS = [
   'decree-accept-stream', 'decree-command', 'decree-origin', 'host', 'proxy-authorization', 'proxy-connection',
-]);
+];
+/** Those, and the ones that generator 8 adds. */
+const REPLACED_WHEN_RECORDING = [...REPLACED_HEADERS, 'decree-detached', 'decree-proxy', 'decree-timeout', TASK_HEADER];
 
 /**
  * @typedef {object} Routes
  * @property {Target} sidecar
  * @property {{ name: string, origin: string, path: string }[]} prefixes The longest is first.
+ * @property {AddressRules} rules
+ */
+
+/**
+ * What a client knows about a request, besides its URL.
+ *
+ * @typedef {object} Sender
+ * @property {string} method
+ * @property {unknown} signal
+ * @property {() => boolean} usesProxy
+ * @property {() => string | undefined} proxyUrl Returns nothing for a proxy that the sidecar cannot use.
+ * @property {() => boolean} [usesUnixSocket]
  */
 
 /** A request's way to the sidecar. */
 class Detour {
-  #headers;
+  /**
+   * Set if the sidecar enforces the client's time limits, and may respond with `decree-error`.
+   *
+   * @type {TimeLimits | undefined}
+   */
+  limits;
 
   /**
    * @param {Target} target The request for the sidecar.
-   * @param {string} [origin] That of the URL which the application asked for, if it is another one.
+   * @param {Target} requested What the application asked for. This is `target` if its URL names the sidecar.
+   * @param {Sender} sender
    */
-  constructor(target, origin) {
+  constructor(target, requested, sender) {
     this.target = target;
-    this.#headers = ['host', authorityOf(target), 'decree-command', currentMark()];
-    if (origin !== undefined) this.#headers.push('decree-origin', origin);
+    this.requested = requested;
+    /** @type {Record<string, string>} */
+    this.addedHeaders = { host: authorityOf(target), ...currentMark(target.path) };
+    const isRouted = requested !== target;
+    if (isRouted) this.addedHeaders['decree-origin'] = originOf(requested);
+
+    const context = isRouted || isUpstreamCall(target) ? recordingContext() : undefined;
+    if (context === undefined) return;
+    this.addedHeaders[TASK_HEADER] = context.call?.task ?? nextTask(context, sender.method, requested);
+    this.limits = new TimeLimits(context.call?.deadlines ?? deadlinesOf(sender.signal));
+    const proxy = isRouted ? sender.proxyUrl() : undefined;
+    if (proxy !== undefined) this.addedHeaders['decree-proxy'] = proxy;
+    if (requested.scheme === 'https') shareTrust();
   }
 
   /**
@@ -41,9 +80,8 @@ class Detour {
    * @param {unknown} headers The application's.
    */
   headers(headers) {
-    const list = headerList(headers);
-    const kept = list.filter((_, index) => !REPLACED_HEADERS.has(String(list[index - (index % 2)]).toLowerCase()));
-    return [...this.#headers, ...kept];
+    const replaced = this.limits === undefined ? REPLACED_HEADERS : REPLACED_WHEN_RECORDING;
+    return [...headerList(this.addedHeaders), ...withoutHeaders(headerList(headers), replaced)];
   }
 }
 
@@ -60,7 +98,7 @@ function parseRoutes(value) {
     const [address, ...fields] = value.split(' ');
     const sidecar = parseTarget(`http://${address}`);
     const prefixes = fields.flatMap(parsePrefix).sort((first, second) => second.path.length - first.path.length);
-    latest = { value, routes: sidecar && { sidecar, prefixes } };
+    latest = { value, routes: sidecar && { sidecar, prefixes, rules: new AddressRules(fields) } };
   }
   return latest.routes;
 }
@@ -74,17 +112,25 @@ function parsePrefix(field) {
 }
 
 /**
- * Returns the detour of a request that the running command's routes cover.
+ * Returns the request for the sidecar, if the running command's routes cover the target.
  *
  * @param {Target} target
+ * @param {Sender['usesUnixSocket']} usesUnixSocket
+ * @returns {Target | undefined}
  */
-function findRoute(target) {
-  const routes = currentContext()?.command.routes;
+function findRoute(target, usesUnixSocket = () => false) {
+  const routes = callingContext()?.command.routes;
   if (routes === undefined) return undefined;
   const origin = originOf(target);
   const prefix = routes.prefixes.find((prefix) => prefix.origin === origin && isUnder(target.path, prefix.path));
-  if (prefix === undefined) return undefined;
-  return new Detour({ ...routes.sidecar, path: `/v1/upstreams/${prefix.name}${target.path.slice(prefix.path.length)}` }, origin);
+  if (prefix === undefined && (isForSidecar(target) || !needsRecord(target) || usesUnixSocket())) return undefined;
+  const rest = target.path.slice(prefix?.path.length);
+  return { ...routes.sidecar, path: `/v1/upstreams/${prefix?.name ?? DEFAULT_UPSTREAM}${rest}` };
+}
+
+/** @param {Target} target */
+function reachesUpstream(target) {
+  return isUpstreamCall(target) || findRoute(target) !== undefined;
 }
 
 /**
@@ -99,11 +145,16 @@ function isUnder(path, prefix) {
  * Returns `undefined` if the client should send the request as usual.
  *
  * @param {Target} target
- * @param {() => boolean} usesProxy
+ * @param {Sender} sender
  */
-function findDetour(target, usesProxy) {
-  if (!isForSidecar(target)) return findRoute(target);
-  return usesProxy() ? new Detour(target) : undefined;
+function findDetour(target, sender) {
+  if (isForSidecar(target)) {
+    const sidecar = recordingContext()?.command.routes?.sidecar;
+    const handsOverLimits = sidecar !== undefined && isUpstreamCall(target) && isSameAddress(target, sidecar);
+    return handsOverLimits || sender.usesProxy() ? new Detour(target, target, sender) : undefined;
+  }
+  const route = findRoute(target, sender.usesUnixSocket);
+  return route && new Detour(route, target, sender);
 }
 
-module.exports = { Detour, ROUTES_HEADER, findDetour, findRoute, parseRoutes };
+module.exports = { Detour, ROUTES_HEADER, findDetour, parseRoutes, reachesUpstream };

@@ -4,11 +4,15 @@
 const { randomInt } = require('node:crypto');
 const { branched } = require('./branches.cjs');
 const { forCaller } = require('./callers.cjs');
+const { isTimedBySidecar } = require('./detour-agent.cjs');
 const { countsFromEpoch } = require('./monotonic.cjs');
 const { failsAfterAnswer, routeResult } = require('./routes.cjs');
+const { reachesUpstream } = require('./routing.cjs');
 const { adaptBetterSqlite } = require('./sql-drivers.cjs');
+const { createTarget } = require('./targets.cjs');
 const { callerContext } = require('./tracers.cjs');
-const { bind, currentContext, runIn } = require('./tracking.cjs');
+const { bind, callingContext, currentContext, runIn } = require('./tracking.cjs');
+const { recordingContext } = require('./traffic.cjs');
 const { noteFailure } = require('./work.cjs');
 
 /** @typedef {import('./capabilities.cjs').Capability} Capability */
@@ -59,6 +63,7 @@ const runtime = {
   branched,
   countsFromEpoch,
   failsAfterAnswer,
+  isTimedBySidecar,
   noteFailure,
   routeResult,
 
@@ -94,7 +99,7 @@ const runtime = {
    * @param {object} item
    */
   queued(item) {
-    queuedBy.set(item, currentContext());
+    queuedBy.set(item, callingContext());
     return item;
   },
 
@@ -105,6 +110,14 @@ const runtime = {
    * @param {Function} callback
    */
   dequeued: (item, callback) => (queuedBy.has(item) ? runIn(queuedBy.get(item), callback, undefined, []) : callback()),
+
+  /**
+   * Returns whether the sidecar sends a request that the AWS SDK has prepared for HTTP/2.
+   *
+   * @param {{ protocol: string, hostname: string, port?: number, path: string }} request
+   */
+  leavesHttp2: ({ protocol, hostname, port, path }) => recordingContext() !== undefined
+    && reachesUpstream(createTarget(protocol, hostname, port, path)),
 
   inCommand: () => currentContext() !== undefined,
 

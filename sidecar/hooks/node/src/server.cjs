@@ -11,10 +11,11 @@ const { acceptsProcess } = require('./identity.cjs');
 const { endStartup } = require('./math.cjs');
 const { alignMonotonicClock } = require('./monotonic.cjs');
 const { patch, superOf } = require('./patch.cjs');
+const { absorbRefusal } = require('./refusals.cjs');
 const { TRACKED, emitWithResults } = require('./routes.cjs');
 const { ROUTES_HEADER, parseRoutes } = require('./routing.cjs');
 const { coverConnections } = require('./sql-connections.cjs');
-const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
+const { beginCommand, endCommand, isTracking, runIn } = require('./tracking.cjs');
 const { noteFailure } = require('./work.cjs');
 
 /** @typedef {import('./header.cjs').CommandInstruction} CommandInstruction */
@@ -66,6 +67,7 @@ function hookUncaughtErrors() {
   const parent = superOf(process);
   /** @type {any} */ (process).emit = function emit(/** @type {unknown[]} */ ...args) {
     if (args[0] === 'uncaughtExceptionMonitor' || args[0] === 'unhandledRejection') noteFailure();
+    if ((args[0] === 'uncaughtException' || args[0] === 'unhandledRejection') && absorbRefusal(args[1], args[2])) return true;
     return Reflect.apply(parent.emit, this, args);
   };
 }
@@ -124,7 +126,7 @@ function hookMessageEvents(prototype, isResponse) {
   const parent = superOf(prototype);
   prototype.emit = function emit(/** @type {unknown[]} */ ...args) {
     /** @type {Exchange | undefined} */
-    const exchange = hasLiveCommands() ? this[EXCHANGE] : undefined;
+    const exchange = isTracking() ? this[EXCHANGE] : undefined;
     if (exchange === undefined) return Reflect.apply(parent.emit, this, args);
     const { command } = exchange;
     if (isResponse && command !== undefined && (args[0] === 'finish' || args[0] === 'close')) {
@@ -208,10 +210,12 @@ function receiveCommand(instruction, server, emit, args) {
  * @param {Function} emit
  * @param {any[]} args
  */
-function startCommand({ version, position, time, entropy, routes }, work, server, emit, args) {
+function startCommand({ version, position, time, entropy, conditions, routes }, work, server, emit, args) {
   const [, request, response] = args;
   const command = beginCommand(version, position, time, entropy);
   command.work = work;
+  command.response = response;
+  command.isDetached = conditions !== undefined && conditions.label === undefined;
   command.route = `${request.method} ${request.url.split('?', 1)[0]}`;
   if (routes !== undefined && command.isInLog && command.has('routedCalls')) command.routes = parseRoutes(routes);
   work?.start(response);

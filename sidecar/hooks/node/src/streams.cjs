@@ -1,22 +1,22 @@
 // Makes the reads of a streamed response repeatable, for a command's calls with the global `fetch`.
 //
 // How a stream's bytes are grouped, and when they arrive, differs between replicas. So each read returns exactly one unit,
-// an event or a line, and takes its own place in the order of results. The units are part of the stored format.
+// and takes its own place in the order of results.
 'use strict';
 
 const { subscribe } = require('node:diagnostics_channel');
 const { isUpstreamPath } = require('./calls.cjs');
+const { createError, withoutStack } = require('./failures.cjs');
 const { patch } = require('./patch.cjs');
 const { CALL_HOLD_LIMIT_MS } = require('./sequencer.cjs');
-const { headerList } = require('./targets.cjs');
+const { headerValue } = require('./targets.cjs');
 const { currentContext, runIn } = require('./tracking.cjs');
+const { Units } = require('./units.cjs');
 
 /** @typedef {import('./command.cjs').Context} Context */
 /** @typedef {import('./sequencer.cjs').Sequencer} Sequencer */
 
 const STREAM_HEADER = 'decree-stream';
-const LF = 0x0a;
-const CR = 0x0d;
 
 /**
  * The call that each context was created for.
@@ -30,48 +30,6 @@ const calls = new WeakMap();
  * @type {WeakMap<object, StreamableCall>}
  */
 const carriers = new WeakMap();
-
-/** Splits bytes into units, and queues them. The sidecar's limit for a recorded response bounds the queue. */
-class Units {
-  #areEvents;
-  /** @type {Uint8Array[]} */
-  #complete = [];
-  #taken = 0;
-  /** @type {Uint8Array[]} */
-  #partial = [];
-  /** The last two bytes of the incomplete unit. */
-  #tail = 0;
-
-  /** @param {boolean} areEvents Otherwise they are lines. */
-  constructor(areEvents) {
-    this.#areEvents = areEvents;
-  }
-
-  /** @param {Uint8Array} chunk It is copied, because the parser may reuse its memory. */
-  add(chunk) {
-    let start = 0;
-    for (let index = 0; index < chunk.length; index += 1) {
-      const followsLine = (this.#tail & 0xff) === LF || this.#tail === ((LF << 8) | CR);
-      this.#tail = ((this.#tail << 8) | chunk[index]) & 0xffff;
-      if (chunk[index] !== LF || (this.#areEvents && !followsLine)) continue;
-      this.#partial.push(chunk.subarray(start, index + 1));
-      this.completeUnit();
-      start = index + 1;
-    }
-    if (start < chunk.length) this.#partial.push(new Uint8Array(chunk.subarray(start)));
-  }
-
-  /** Queues the remaining bytes, if any. A unit owns its memory, because a byte stream takes that over. */
-  completeUnit() {
-    if (this.#partial.length > 0) this.#complete.push(new Uint8Array(Buffer.concat(this.#partial)));
-    this.#partial = [];
-    this.#tail = 0;
-  }
-
-  take() {
-    return this.#taken < this.#complete.length ? this.#complete[this.#taken++] : undefined;
-  }
-}
 
 /** A call whose response the sidecar may stream. */
 class StreamableCall {
@@ -105,6 +63,8 @@ class StreamableCall {
   #operation = { isUpstreamCall: true, isPending: () => this.#isReading };
   #isReading = false;
   #wasCutShort = false;
+  /** A quiet stream may stay silent, so nothing waits for its reads. */
+  #isQuiet = false;
 
   /**
    * @param {Context} context
@@ -132,10 +92,12 @@ class StreamableCall {
    * Takes the bytes from undici's request, because `fetch` discards the unread ones when a connection breaks.
    *
    * @param {any} request
-   * @param {string | undefined} unit The value of the response's `STREAM_HEADER`.
+   * @param {unknown} headers The response's.
    */
-  receive(request, unit) {
-    const units = unit === undefined ? undefined : new Units(unit === 'events');
+  receive(request, headers) {
+    const kind = headerValue(headers, STREAM_HEADER);
+    const units = kind === undefined ? undefined : new Units(kind);
+    this.#isQuiet = isQuiet(headers, this.#context.command);
     this.#units = units;
     if (units === undefined) return;
     patch(request, 'onResponseData' in request ? 'onResponseData' : 'onData', (onData) => (chunk) => {
@@ -215,10 +177,12 @@ class StreamableCall {
    */
   #startRead(deliver) {
     const ticket = { name: 'a read of a streamed response', holdLimit: CALL_HOLD_LIMIT_MS };
-    this.#sequencer.submit(ticket);
-    this.#isReading = true;
     const { work } = this.#context.command;
-    work?.addOperation(this.#operation);
+    if (!this.#isQuiet) {
+      this.#sequencer.submit(ticket);
+      this.#isReading = true;
+      work?.addOperation(this.#operation);
+    }
     return new Promise((resolve) => {
       this.#read = {
         ticket,
@@ -245,11 +209,8 @@ class StreamableCall {
 
 /** Returns an error like that of `fetch`, without what differs between replicas: ports, paths and the kind of closure. */
 function brokenStream() {
-  const cause = Object.assign(new Error('other side closed'), { name: 'SocketError', code: 'UND_ERR_SOCKET' });
-  const error = new TypeError('terminated', { cause });
-  cause.stack = String(cause);
-  error.stack = String(error);
-  return error;
+  const cause = createError('other side closed', { name: 'SocketError', code: 'UND_ERR_SOCKET' });
+  return withoutStack(new TypeError('terminated', { cause }));
 }
 
 function hookStreams() {
@@ -266,14 +227,16 @@ function hookStreams() {
   });
   subscribe('undici:request:trailers', (/** @type {any} */ { request }) => carriers.get(request)?.noteCompletion());
   subscribe('undici:request:headers', (/** @type {any} */ { request, response }) => {
-    carriers.get(request)?.receive(request, streamHeader(headerList(response.headers)));
+    carriers.get(request)?.receive(request, response.headers);
   });
 }
 
-/** @param {unknown[]} headers Alternating names and values. */
-function streamHeader(headers) {
-  const index = headers.findIndex((name, index) => index % 2 === 0 && String(name).toLowerCase() === STREAM_HEADER);
-  return index < 0 ? undefined : String(headers[index + 1]);
+/**
+ * @param {unknown} headers Those of a response.
+ * @param {import('./command.cjs').Command | undefined} command The one that made the call.
+ */
+function isQuiet(headers, command) {
+  return command !== undefined && command.has('quietStreams') && headerValue(headers, 'decree-quiet') === '1';
 }
 
-module.exports = { StreamableCall, Units, hookStreams };
+module.exports = { STREAM_HEADER, StreamableCall, hookStreams, isQuiet };

@@ -5,6 +5,8 @@ const DEFAULT_PORTS = { http: 80, https: 443 };
 /** The path is left raw, because `URL` would resolve its dot segments and change its escapes. */
 const ABSOLUTE_URL = /^(https?):\/\/(?:[^/?#]*@)?(\[[^\]/]+\]|[^:/?#]+)(?::(\d*))?([/?][^#]*)?(?:#|$)/i;
 
+/** @typedef {{ host: string, port: number }} Address */
+
 /**
  * @typedef {object} Target
  * @property {'http' | 'https'} scheme
@@ -41,7 +43,7 @@ function normalizeHost(host) {
   return String(host).toLowerCase().replace(/^\[(.*)\]$/, '$1');
 }
 
-/** @param {{ host: string, port: number }} address */
+/** @param {Address} address */
 function authorityOf({ host, port }) {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
@@ -85,7 +87,28 @@ function headerList(headers) {
  * @param {string} name In lowercase.
  */
 function hasHeader(headers, name) {
-  return headerList(headers).some((item, index) => index % 2 === 0 && String(item).toLowerCase() === name);
+  return headerValue(headers, name) !== undefined;
 }
 
-module.exports = { authorityOf, createTarget, fetchTarget, hasHeader, headerList, normalizeHost, originOf, parseTarget };
+/**
+ * @param {any} headers In a form that `headerList` accepts.
+ * @param {string} name In lowercase.
+ */
+function headerValue(headers, name) {
+  const list = headerList(headers);
+  const index = list.findIndex((item, index) => index % 2 === 0 && String(item).toLowerCase() === name);
+  return index < 0 ? undefined : String(list[index + 1]);
+}
+
+/**
+ * @param {unknown[]} list Alternating names and values.
+ * @param {string[]} names In lowercase.
+ */
+function withoutHeaders(list, names) {
+  return list.filter((_, index) => !names.includes(String(list[index - (index % 2)]).toLowerCase()));
+}
+
+module.exports = {
+  authorityOf, createTarget, fetchTarget, hasHeader, headerList, headerValue, normalizeHost, originOf, parseTarget,
+  withoutHeaders,
+};

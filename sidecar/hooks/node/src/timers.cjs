@@ -14,7 +14,7 @@ const { SHORT_WAIT_MS } = require('./instant.cjs');
 const { patch } = require('./patch.cjs');
 const { noteTimer } = require('./ticking-loops.cjs');
 const { callerContext } = require('./tracers.cjs');
-const { inheritedContext, runIn } = require('./tracking.cjs');
+const { inheritedContext, lateContext, runIn } = require('./tracking.cjs');
 
 const MAX_DELAY_MS = 2 ** 31 - 1;
 /** After this many consecutive timers that did not wake it, code is assumed to wait for them indirectly, in a loop. */
@@ -123,8 +123,9 @@ function openWakeWindow(command, due) {
 function follow(callback, delay, repeats) {
   const parent = callerContext();
   if (parent === undefined) {
+    const late = lateContext();
     return function (...args) {
-      return runIn(undefined, callback, this, args);
+      return runIn(late, callback, this, args);
     };
   }
   const wait = new Wait(parent, delay);
@@ -138,7 +139,7 @@ function follow(callback, delay, repeats) {
 
   /** @type {(this: NodeJS.Timeout | undefined, ...args: unknown[]) => unknown} */
   const fire = function (...args) {
-    if (!wait.expire()) return runIn(undefined, callback, this, args);
+    if (!wait.expire()) return runIn(parent.late(), callback, this, args);
     // Intervals and unreferenced timers do housekeeping, which must not shift the command's random values either.
     const isBackground = repeats || this?.hasRef?.() === false;
     context ??= new Context(

@@ -16,6 +16,8 @@ const EXPIRY_BATCH_MS = 250;
 /** @type {AsyncLocalStorage<Context | undefined>} */
 const storage = new AsyncLocalStorage();
 let liveCommands = 0;
+/** Whether any command's work keeps its mark after the grace period. */
+let hasLastingMarks = false;
 /** @type {Command | undefined} */
 let latestCommand;
 /** @type {Set<Command>} */
@@ -25,22 +27,41 @@ let expiryBatch = { size: 0, hasEnded: false };
 
 /** Returns the context of the running code, or `undefined` if the code gets the real clock and randomness. */
 function currentContext() {
-  if (liveCommands === 0) return undefined;
-  const context = storage.getStore();
-  if (context === undefined || context.command.expired) return undefined;
-  // Node.js evaluates an ES module in the context of the first `import()`, and has no hook around the evaluation.
-  if (context.command.mayImport && stackIncludes('node:internal/modules/esm/module_job')) return undefined;
-  return context;
+  const context = inheritedContext();
+  return context === undefined || context.command.expired || isImporting(context) ? undefined : context;
 }
 
-/** Returns whether any command is running or in its grace period. Otherwise there is nothing to track. */
-function hasLiveCommands() {
-  return liveCommands > 0;
+/** Returns the context that the running code's calls belong to. From generator 8 on, that outlasts the command's values. */
+function callingContext() {
+  const context = hasLastingMarks ? storage.getStore() : undefined;
+  if (!context?.command.keepsMark) return currentContext();
+  return isImporting(context) ? undefined : context;
 }
 
-/** Returns the context that asynchronous work would inherit, even where `currentContext` ignores it. */
+/** Returns the context of running code that has a command's mark, but no longer its values. */
+function lateContext() {
+  const context = hasLastingMarks ? storage.getStore() : undefined;
+  return context?.isLate || context?.command.expired ? callingContext() : undefined;
+}
+
+/**
+ * Node.js evaluates an ES module in the context of the first `import()`, and has no hook around the evaluation.
+ *
+ * @param {Context} context
+ */
+function isImporting(context) {
+  return context.command.mayImport && stackIncludes('node:internal/modules/esm/module_job');
+}
+
+/** Returns whether any code can have a command's values or its mark. */
+function isTracking() {
+  return liveCommands > 0 || hasLastingMarks;
+}
+
+/** Returns the context whose values asynchronous work would inherit, even where `currentContext` ignores it. */
 function inheritedContext() {
-  return liveCommands === 0 ? undefined : storage.getStore();
+  const context = liveCommands === 0 ? undefined : storage.getStore();
+  return context?.isLate ? undefined : context;
 }
 
 /**
@@ -53,7 +74,7 @@ function inheritedContext() {
  * @returns {any}
  */
 function runIn(context, callback, receiver, args) {
-  if (liveCommands === 0 || storage.getStore() === context) return Reflect.apply(callback, receiver, args);
+  if (!isTracking() || storage.getStore() === context) return Reflect.apply(callback, receiver, args);
   return storage.run(context, Reflect.apply, callback, receiver, args);
 }
 
@@ -64,7 +85,7 @@ function runIn(context, callback, receiver, args) {
  */
 function bind(callback) {
   if (typeof callback !== 'function') return callback;
-  const context = currentContext();
+  const context = callingContext();
   // A proxy keeps the arity and the kind of function, by which callback libraries choose a calling convention.
   return new Proxy(callback, { apply: (target, receiver, args) => runIn(context, target, receiver, args) });
 }
@@ -79,6 +100,7 @@ function beginCommand(version, position, time, entropy) {
   liveCommands += 1;
   const command = new Command(version, position, time, entropy);
   if (!command.isRead) latestCommand = command;
+  hasLastingMarks ||= command.keepsMark;
   commandsInFlight.add(command);
   return command;
 }
@@ -90,6 +112,7 @@ function beginCommand(version, position, time, entropy) {
  */
 function endCommand(command) {
   if (!commandsInFlight.delete(command)) return;
+  command.response = undefined;
   command.endedAt = Math.max(command.context.clock.instant.time, command.latestTime);
   command.gracePeriod = command.isRead ? { hasEnded: true } : expiryBatch;
   if (++expiryBatch.size === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
@@ -102,7 +125,7 @@ function closeBatch() {
     batch.hasEnded = true;
     liveCommands -= batch.size;
     // Before Node.js 24, an enabled storage slows down every promise, including those of reads.
-    if (liveCommands === 0) storage.disable();
+    if (!isTracking()) storage.disable();
   }, GRACE_PERIOD_MS);
 }
 
@@ -122,5 +145,5 @@ function noteImport() {
 }
 
 module.exports = {
-  beginCommand, bind, currentContext, endCommand, hasLiveCommands, inheritedContext, noteImport, runIn,
+  beginCommand, bind, callingContext, currentContext, endCommand, inheritedContext, isTracking, lateContext, noteImport, runIn,
 };

@@ -6,10 +6,16 @@
 
 const { subscribe } = require('node:diagnostics_channel');
 const EventEmitter = require('node:events');
-const { directRequest, isUnixSocket, whileConnecting } = require('./direct-calls.cjs');
-const { patch } = require('./patch.cjs');
+const { leadsToUnixSocket } = require('./connections.cjs');
+const { directRequest } = require('./direct-calls.cjs');
+const { findSymbol, patch, symbolValue } = require('./patch.cjs');
+const { isUnixSocket } = require('./peers.cjs');
+const { dispatcherProxy } = require('./proxies.cjs');
+const { refuseTunnel } = require('./refusals.cjs');
 const { findDetour } = require('./routing.cjs');
 const { originOf, parseTarget } = require('./targets.cjs');
+const { whileConnecting } = require('./traffic.cjs');
+const { dispatchWithLimits } = require('./undici-limits.cjs');
 
 /** An error message in the source of each proxy agent's class. Unlike the class's name, it survives minifying. */
 const PROXY_AGENT = /Proxy \S+ is mandatory/;
@@ -25,12 +31,19 @@ const coveredPrototypes = new WeakSet();
  */
 const origins = new WeakMap();
 /**
- * The dispatchers that a proxy agent has created. It does that while it dispatches a request.
+ * The proxy agent that has created a dispatcher. It does that while it dispatches a request.
  *
- * @type {WeakSet<object>}
+ * @type {WeakMap<object, object>}
  */
-const proxied = new WeakSet();
-let isInProxyAgent = false;
+const proxyAgents = new WeakMap();
+/** @type {object | undefined} */
+let activeProxyAgent;
+/**
+ * Whether each client's connections lead to a Unix socket, once that has mattered.
+ *
+ * @type {WeakMap<object, boolean>}
+ */
+const unixClients = new WeakMap();
 /**
  * For each direct request that has not been sent yet, the function that reports it.
  *
@@ -78,7 +91,7 @@ function targetOf(origin, path) {
 
 /** @param {object} dispatcher It is still being constructed. */
 function coverDispatcher(dispatcher) {
-  if (isInProxyAgent) proxied.add(dispatcher);
+  if (activeProxyAgent !== undefined) proxyAgents.set(dispatcher, activeProxyAgent);
   let prototype = Object.getPrototypeOf(dispatcher);
   while (prototype !== null && !coveredPrototypes.has(prototype)) {
     coveredPrototypes.add(prototype);
@@ -91,12 +104,12 @@ function coverDispatcher(dispatcher) {
 /** @param {object} prototype */
 function coverProxyAgentClass(prototype) {
   patch(prototype, 'dispatch', (dispatch) => function (...args) {
-    const wasInProxyAgent = isInProxyAgent;
-    isInProxyAgent = true;
+    const outer = activeProxyAgent;
+    activeProxyAgent ??= this;
     try {
       return Reflect.apply(dispatch, this, args);
     } finally {
-      isInProxyAgent = wasInProxyAgent;
+      activeProxyAgent = outer;
     }
   });
 }
@@ -108,20 +121,61 @@ function coverClientClass(prototype) {
   const Client = prototype.constructor;
 
   patch(prototype, key, (dispatch) => function (options, handler) {
-    const origin = origins.get(this) ?? coverClient(this);
-    const target = options.upgrade || options.method === 'CONNECT' ? undefined : targetOf(origin, options.path);
-    const detour = target && findDetour(target, () => proxied.has(this) || target.path !== options.path);
-    if (detour === undefined) return dispatch.call(this, options, handler);
+    const target = targetOf(origins.get(this) ?? coverClient(this), options.path);
+    if (target === undefined) return dispatch.call(this, options, handler);
+    const sender = describeSender(this, options, target);
 
-    const client = new Client(originOf(detour.target), SIDECAR_OPTIONS);
-    coverClient(client);
-    const changes = { origin: originOf(detour.target), path: detour.target.path, headers: detour.headers(options.headers) };
-    dispatch.call(client, { ...options, ...changes }, handler);
-    // This waits for the response.
-    client.close(() => {});
-    // The application's client is not busy.
-    return true;
+    /** @type {(origin: string, settings: object, changes: object) => boolean} */
+    const divert = (origin, settings, changes) => {
+      const client = new Client(origin, settings);
+      coverClient(client);
+      dispatch.call(client, { ...options, ...changes, origin }, handler);
+      // This waits for the response.
+      client.close(() => {});
+      // The application's client is not busy.
+      return true;
+    };
+
+    if (options.upgrade || options.method === 'CONNECT') {
+      const refusal = refuseTunnel(options.method, target, sender.usesUnixSocket);
+      if (refusal === undefined) return dispatch.call(this, options, handler);
+      const connect = (/** @type {unknown} */ _, /** @type {Function} */ callback) => process.nextTick(callback, refusal);
+      return divert(originOf(target), { connect }, {});
+    }
+    const detour = findDetour(target, sender);
+    if (detour === undefined) return dispatch.call(this, options, handler);
+    const send = (/** @type {object} */ changes) => divert(originOf(detour.target), SIDECAR_OPTIONS, {
+      ...changes, path: detour.target.path, headers: detour.headers(options.headers),
+    });
+    return dispatchWithLimits(detour, this, options, send);
   });
+}
+
+/**
+ * @param {any} client
+ * @param {any} options Those of a request.
+ * @param {import('./targets.cjs').Target} target
+ * @returns {import('./routing.cjs').Sender}
+ */
+function describeSender(client, { method, path, signal }, target) {
+  const usesProxy = () => proxyAgents.has(client) || target.path !== path;
+  return {
+    method,
+    signal,
+    usesProxy,
+    proxyUrl: () => dispatcherProxy(activeProxyAgent ?? proxyAgents.get(client)),
+    usesUnixSocket: () => target.scheme === 'http' && !usesProxy() && isUnixClient(client),
+  };
+}
+
+/** @param {any} client */
+function isUnixClient(client) {
+  if (!unixClients.has(client)) {
+    const { host, hostname, protocol, port } = symbolValue(client, 'url');
+    const connect = () => symbolValue(client, 'connector').call(client, { host, hostname, protocol, port }, () => {});
+    unixClients.set(client, leadsToUnixSocket(connect));
+  }
+  return unixClients.get(client) === true;
 }
 
 /**
@@ -130,8 +184,7 @@ function coverClientClass(prototype) {
  * @param {any} client
  */
 function coverClient(client) {
-  const urlKey = findSymbol(client, 'url');
-  const origin = String(urlKey && client[urlKey].origin);
+  const origin = String(symbolValue(client, 'url')?.origin);
   origins.set(client, origin);
   const connectorKey = findSymbol(client, 'connector');
   if (connectorKey === undefined) return origin;
@@ -144,16 +197,6 @@ function coverClient(client) {
     }));
   });
   return origin;
-}
-
-/**
- * undici keeps its state and its inner methods under symbols that it does not export.
- *
- * @param {object} owner
- * @param {string} description
- */
-function findSymbol(owner, description) {
-  return Object.getOwnPropertySymbols(owner).find((symbol) => symbol.description === description);
 }
 
 module.exports = { hookUndici };

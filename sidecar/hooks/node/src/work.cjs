@@ -152,6 +152,11 @@ class Work {
     return Boolean(this.#operations.get(id)?.losesContext);
   }
 
+  /** @param {unknown} promise */
+  hasPromise(promise) {
+    return this.#promises.some((entry) => (entry instanceof WeakRef ? entry.deref() : entry) === promise);
+  }
+
   /** @param {Promise<unknown>} promise */
   addPromise(promise) {
     if (!this.#isFollowed) return;

@@ -11,7 +11,7 @@ after(() => replica.stop());
 
 test('the hook answers the probe itself', async () => {
   const { status, headers, body } = await replica.send({ path: '/.decree/hook', headers: { 'decree-hook': `${TOKEN} probe` } });
-  assert.deepEqual([status, headers['decree-hook'], body], [204, '1,2,3,4,5,6,7', '']);
+  assert.deepEqual([status, headers['decree-hook'], body], [204, '1,2,3,4,5,6,7,8', '']);
 });
 
 test('a probe with the wrong token or path reaches the application', async () => {
@@ -46,7 +46,7 @@ test('anything but an authentic command header is an ordinary request', async ()
   for (const headers of [
     { 'decree-hook': commandHeader({ token: '0'.repeat(64) }) },
     { 'decree-hook': commandHeader({ token: 'é'.repeat(64) }) },
-    { 'decree-hook': commandHeader({ version: 8 }) },
+    { 'decree-hook': commandHeader({ version: 9 }) },
     { 'decree-hook': commandHeader({ entropy: 'ab' }) },
     { 'decree-hook': '' },
     { decree_hook: commandHeader() },

@@ -6,7 +6,7 @@ const { EventEmitter, once } = require('node:events');
 const http = require('node:http');
 const { after, before, test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { Units } = require('../src/streams.cjs');
+const { Units } = require('../src/units.cjs');
 const { Replica, TIMEOUT_MS, TOKEN, commandHeader } = require('./support/replica.cjs');
 const { listen } = require('./support/sidecar.cjs');
 
@@ -84,7 +84,7 @@ test('units do not depend on where the chunks end', () => {
   for (const [areEvents, expected] of cases) {
     const bytes = Buffer.from(expected.join(''));
     for (let size = 1; size <= bytes.length; size += 1) {
-      const units = new Units(areEvents);
+      const units = new Units(areEvents ? 'events' : 'lines');
       for (let start = 0; start < bytes.length; start += size) units.add(bytes.subarray(start, start + size));
       units.completeUnit();
       assert.deepEqual(expected.map(() => Buffer.from(units.take()).toString()), expected);
