@@ -80,8 +80,10 @@ function hookConnections() {
   });
 
   subscribe('undici:client:sendHeaders', (/** @type {any} */ { request, socket }) => {
-    if (request.upgrade || request.method === 'CONNECT') undiciSockets.delete(socket);
-    else if (socket) undiciSockets.add(socket);
+    if (!socket) return;
+    undiciSockets.add(socket);
+    // The request's head is written at once. What follows it is another protocol.
+    if (request.upgrade || request.method === 'CONNECT') process.nextTick(() => undiciSockets.delete(socket));
   });
 }
 

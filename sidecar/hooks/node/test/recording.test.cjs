@@ -4,12 +4,14 @@ const assert = require('node:assert/strict');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const http = require('node:http');
+const net = require('node:net');
 const path = require('node:path');
 const { test } = require('node:test');
 const { rootCertificates } = require('node:tls');
 const { AddressRules } = require('../src/address-rules.cjs');
 const { Recording } = require('./support/recording.cjs');
 const { createHookDirectory, hookEnvironment, startReplica } = require('./support/replica.cjs');
+const { listen } = require('./support/sidecar.cjs');
 
 const app = Recording.use();
 
@@ -98,6 +100,21 @@ test('a call that stays direct may use a proxy', async () => {
     await require('axios').get('http://cache.test', { proxy: { protocol: 'http', host: '127.0.0.1', port } });
   }, app.service.port);
   assert.deepEqual([app.direct.map(({ url }) => url), app.file('blocked')], [Array(2).fill('http://cache.test/'), '']);
+});
+
+test('a call that stays direct may use a tunnel', async (t) => {
+  const proxy = await listen(http.createServer().on('connect', (_, socket) => {
+    const service = net.connect(app.service.port, '127.0.0.1');
+    t.after(() => [socket, service].forEach((end) => end.destroy()));
+    socket.write('HTTP/1.1 200 OK\r\n\r\n');
+    socket.on('error', () => {}).pipe(service).pipe(socket);
+  }));
+  t.after(proxy.stop);
+  for (const call of [CLIENTS.fetch, CLIENTS['node:http']]) {
+    const text = await app.commandWith({ rules: '-cache.test:*' }, call, 'http://cache.test', `http://${proxy.address}`);
+    assert.equal(text, 'service');
+  }
+  assert.equal(app.file('blocked'), '');
 });
 
 test('a call over a Unix socket is not routed, and has a task if it is for an upstream', async (t) => {
