@@ -28,7 +28,11 @@ const { recordingContext } = require('./traffic.cjs');
  * @type {WeakMap<object, import('./peers.cjs').Peer>}
  */
 const peers = new WeakMap();
-/** @type {WeakSet<object>} */
+/**
+ * The sockets that carry undici's requests.
+ *
+ * @type {WeakSet<object>}
+ */
 const undiciSockets = new WeakSet();
 /**
  * The requests of `node:http` that the hook has seen. One from `new ClientRequest` cannot be routed.
@@ -167,4 +171,4 @@ function leadsToUnixSocket(connect) {
   return probe.usesUnixSocket;
 }
 
-module.exports = { coveredRequests, hookConnections, leadsToUnixSocket };
+module.exports = { coveredRequests, hookConnections, leadsToUnixSocket, undiciSockets };

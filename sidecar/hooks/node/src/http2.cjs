@@ -7,9 +7,10 @@ const http2 = require('node:http2');
 const net = require('node:net');
 const { Duplex } = require('node:stream');
 const tls = require('node:tls');
+const { undiciSockets } = require('./connections.cjs');
 const { prepareReport } = require('./direct-calls.cjs');
 const { RoutedStream } = require('./http2-stream.cjs');
-const { patch } = require('./patch.cjs');
+const { patch, symbolValue } = require('./patch.cjs');
 const { isUnixSocket } = require('./peers.cjs');
 const { refuse } = require('./refusals.cjs');
 const { findDetour } = require('./routing.cjs');
@@ -123,7 +124,9 @@ function coverSession(session, target, connection) {
   /** @param {any[]} args */
   function request(...args) {
     const usesTcp = !session.closed && !session.destroyed && !isUnixSocket(session.socket);
-    const substitute = usesTcp && recordingContext() ? divert(session, target, args[0], args[1]) : undefined;
+    // The hook has already decided about undici's requests.
+    const isUndecided = usesTcp && recordingContext() !== undefined && !undiciSockets.has(symbolValue(session, 'socket'));
+    const substitute = isUndecided ? divert(session, target, args[0], args[1]) : undefined;
     if (substitute !== undefined) return substitute;
     const stream = Object.getPrototypeOf(session).request.apply(session, args);
     connection?.open();

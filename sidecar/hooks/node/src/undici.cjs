@@ -6,7 +6,7 @@
 
 const { subscribe } = require('node:diagnostics_channel');
 const EventEmitter = require('node:events');
-const { leadsToUnixSocket } = require('./connections.cjs');
+const { leadsToUnixSocket, undiciSockets } = require('./connections.cjs');
 const { directRequest } = require('./direct-calls.cjs');
 const { findSymbol, patch, symbolValue } = require('./patch.cjs');
 const { isUnixSocket } = require('./peers.cjs');
@@ -191,8 +191,9 @@ function coverClient(client) {
 
   patch(client, connectorKey, (connect) => function (options, callback) {
     let isConnecting = true;
-    return whileConnecting(() => isConnecting, () => connect.call(this, options, (/** @type {unknown[]} */ ...results) => {
+    return whileConnecting(() => isConnecting, () => connect.call(this, options, (/** @type {any[]} */ ...results) => {
       isConnecting = false;
+      if (results[1]) undiciSockets.add(results[1]);
       return callback(...results);
     }));
   });

@@ -108,6 +108,14 @@ test('gRPC is refused, unless its address stays direct', async () => {
   assert.deepEqual(app.routed, []);
 });
 
+test("an exporter's call stays direct if undici sends it over HTTP/2", async () => {
+  assert.equal(await app.command(async (_, url) => {
+    const source = '(client) => client.request({ method: "GET", path: "/" })';
+    const send = require('node:vm').runInThisContext(source, '/app/node_modules/langsmith/dist/client.js');
+    return (await send(new (require('undici').H2CClient)(url))).body.text();
+  }, `http://collector.test:${server.port}`), 'server');
+});
+
 test('the AWS SDK signs `host` for a routed request', async () => {
   const source = adapt('(protocol, request) => protocol.indexOf("h2") >= 0 && !request.headers[":authority"]', 'sdk.js');
   const usesAuthority = (_, source) => eval(source)('h2', { protocol: 'https:', hostname: 'aws.test', path: '/', headers: {} });
