@@ -34,7 +34,13 @@ public enum Capability {
     /** A recorded response may arrive as a stream, of which each read returns one event or line. */
     STREAMS(7),
     /** A command's values reach the listeners of Vert.x's {@code succeededFuture} and {@code failedFuture}. */
-    COMPLETED_FUTURES(7);
+    COMPLETED_FUTURES(7),
+    /** Every HTTP request goes to the sidecar unless a rule leaves it direct, and other traffic is refused. */
+    ALL_CALLS(8),
+    /** Work keeps a command's position and routes after it has lost its values. */
+    LATE_MARKS(8),
+    /** The names of temporary files come from the command's entropy. */
+    TEMPORARY_NAMES(8);
 
     private final int firstGenerator;
 
@@ -44,7 +50,7 @@ public enum Capability {
 
     /** A {@linkplain Command#isRead read} must respond as it does outside a replay, and affect no command's values. */
     boolean appliesToReads() {
-        return this != SET_ORDER && this != COMPLETION_TIMES && this != HANDLERS;
+        return this != SET_ORDER && this != COMPLETION_TIMES && this != HANDLERS && this != TEMPORARY_NAMES;
     }
 
     boolean isIn(int generator) {

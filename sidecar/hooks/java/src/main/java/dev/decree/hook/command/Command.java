@@ -19,6 +19,7 @@ public final class Command {
     private final boolean isRead;
     private volatile String requestLine = "";
     private volatile String routes;
+    private volatile boolean isDetached;
     private volatile boolean isProlonged;
     private volatile boolean isFinished;
     private volatile long finishedAt;
@@ -81,6 +82,15 @@ public final class Command {
         return isInLog() && has(Capability.ROUTES) ? routes : null;
     }
 
+    /** Records that the sidecar does not wait for the command's handler. */
+    public void detach() {
+        isDetached = true;
+    }
+
+    public boolean isDetached() {
+        return isDetached;
+    }
+
     /** Keeps the command's values after its response, until {@link #endHandler}. */
     public void prolong() {
         isProlonged = true;
@@ -100,8 +110,24 @@ public final class Command {
         }
     }
 
-    boolean isFinished() {
+    /** Returns whether the application has responded. */
+    public boolean isFinished() {
         return isFinished;
+    }
+
+    /** Returns whether the application has responded, and the handler has ended. */
+    boolean hasEnded() {
+        return isFinished && !isProlonged;
+    }
+
+    /** Takes another command in the log. */
+    boolean precedes(Command other) {
+        return Long.compareUnsigned(Long.parseUnsignedLong(position), Long.parseUnsignedLong(other.position)) < 0;
+    }
+
+    /** Returns whether the command's work keeps its position and routes for ever. */
+    public boolean marksLateWork() {
+        return isInLog() && has(Capability.LATE_MARKS);
     }
 
     boolean isLive() {

@@ -15,18 +15,26 @@ public final class Scope {
     private final Entropy entropy;
     private final Map<Object, Object> generatorStates;
     private final CommandClock clock;
+    /** False if the scope only carries the command's mark: its position and routes. */
+    private final boolean hasValues;
     /** The {@code nanoTime} at which this work's own grace period ends, or null if it has had none. */
     private volatile Long graceEnd;
     /** The log time of the command that has caused this work to begin, or null. */
     private volatile LongSupplier causedAt;
 
     private Scope(
-            Command command, Entropy entropy, Map<Object, Object> generatorStates, CommandClock clock, Long graceEnd) {
+            Command command,
+            Entropy entropy,
+            Map<Object, Object> generatorStates,
+            CommandClock clock,
+            Long graceEnd,
+            boolean hasValues) {
         this.command = command;
         this.entropy = entropy;
         this.generatorStates = generatorStates;
         this.clock = clock;
         this.graceEnd = graceEnd;
+        this.hasValues = hasValues;
     }
 
     /** Returns the scope of a new command's handler. */
@@ -35,7 +43,7 @@ public final class Scope {
         long busyReads = command.isInLog() ? CommandClock.BUSY_READS : CommandClock.BUSY_READS_IN_LOAD;
         long readsPerMilli = command.has(Capability.SLOW_BUSY_CLOCK) ? CommandClock.READS_PER_MILLI : 1;
         CommandClock clock = new CommandClock(logTime, busyReads, readsPerMilli);
-        return new Scope(command, new Entropy(seed), new ConcurrentHashMap<>(), clock, null);
+        return new Scope(command, new Entropy(seed), new ConcurrentHashMap<>(), clock, null, true);
     }
 
     public Command command() {
@@ -57,7 +65,7 @@ public final class Scope {
 
     /** Returns a scope for parallel work. Its values depend on the name, and on the number of earlier such forks. */
     public Scope fork(String name) {
-        return new Scope(command, entropy.fork(name), new ConcurrentHashMap<>(), clock.copy(), graceEnd);
+        return new Scope(command, entropy.fork(name), new ConcurrentHashMap<>(), clock.copy(), graceEnd, hasValues);
     }
 
     /**
@@ -65,7 +73,7 @@ public final class Scope {
      * replica and queues it in another, and both must give the same values.
      */
     public Scope continuation() {
-        return new Scope(command, entropy, generatorStates, clock.copy(), graceEnd);
+        return new Scope(command, entropy, generatorStates, clock.copy(), graceEnd, hasValues);
     }
 
     /** Returns a continuation for work that starts after a delay. It gets no grace period of its own. */
@@ -75,12 +83,17 @@ public final class Scope {
         }
         CommandClock later = clock.copy();
         later.addWait(nanos);
-        return new Scope(command, entropy, generatorStates, later, System.nanoTime());
+        return new Scope(command, entropy, generatorStates, later, System.nanoTime(), hasValues);
+    }
+
+    /** Returns a continuation that has only the command's mark, as has every scope that derives from it. */
+    public Scope withoutValues() {
+        return hasValues ? new Scope(command, entropy, generatorStates, clock, graceEnd, false) : this;
     }
 
     /** Returns a continuation whose clock shows another time. */
     public Scope at(long millis) {
-        return new Scope(command, entropy, generatorStates, clock.at(millis), graceEnd);
+        return new Scope(command, entropy, generatorStates, clock.at(millis), graceEnd, hasValues);
     }
 
     /**
@@ -107,6 +120,6 @@ public final class Scope {
     }
 
     boolean isLive() {
-        return command.isLive() || graceEnd != null && System.nanoTime() - graceEnd < 0;
+        return hasValues && (command.isLive() || graceEnd != null && System.nanoTime() - graceEnd < 0);
     }
 }

@@ -40,8 +40,9 @@ public final class Scopes {
 
     private static final class Frame {
         private final Frame parent;
-        private final Scope scope;
+        private Scope scope;
         private final Initialization initialization;
+        private boolean isWorker;
         private String callSite;
         private Runnable onExit;
 
@@ -71,6 +72,62 @@ public final class Scopes {
         return scope != null && scope.command().isInLog() ? scope.command() : null;
     }
 
+    /**
+     * Returns the scope whose mark the running code has, or null. That is the {@linkplain #current current} one, or for
+     * late work one {@linkplain Scope#withoutValues without values}. Calls and work that is handed over use this.
+     */
+    public static Scope marked() {
+        Scope scope = STACKS.get().top.scope;
+        if (scope == null || scope.isLive()) {
+            return scope;
+        }
+        return scope.command().marksLateWork() ? scope.withoutValues() : null;
+    }
+
+    /** Returns the command whose {@linkplain #marked mark} the running code has, or null unless it is in the log. */
+    public static Command markedCommand() {
+        Scope scope = marked();
+        return scope != null && scope.command().isInLog() ? scope.command() : null;
+    }
+
+    /** Returns whether the running code has the {@linkplain #marked mark} of a command with this capability. */
+    public static boolean hasMark(Capability capability) {
+        Scope scope = marked();
+        return scope != null && scope.command().has(capability);
+    }
+
+    /**
+     * Returns whether the running code is a worker, and should {@link #takeMark} of what it has taken from a queue.
+     *
+     * <p>A queue may also hold results, state or pooled objects. A command's own work therefore becomes a worker only
+     * after the command has ended: by a job of a later command, or, if it is a thread, by a job without a mark.
+     *
+     * @param sender null unless a command has queued the job
+     */
+    public static boolean needsMark(Scope sender) {
+        Frame frame = STACKS.get().top;
+        Scope own = marked();
+        boolean isThread = frame.parent == null;
+        if (own == null) {
+            return sender != null && (isThread || frame.isWorker);
+        }
+        Command command = own.command();
+        if (frame.isWorker) {
+            return true;
+        }
+        if (!command.marksLateWork() || !command.hasEnded()) {
+            return false;
+        }
+        return sender == null ? isThread && !command.isDetached() : command.precedes(sender.command());
+    }
+
+    /** Gives the running code another request's mark, which may be null, and real values. */
+    public static void takeMark(Scope sender) {
+        Frame frame = STACKS.get().top;
+        frame.scope = sender == null ? null : sender.withoutValues();
+        frame.isWorker = true;
+    }
+
     /** Returns whether the running code belongs to a command with this capability. */
     public static boolean has(Capability capability) {
         return currentWith(capability) != null;
@@ -88,9 +145,9 @@ public final class Scopes {
         return stack.top.scope == stack.inherited;
     }
 
-    /** Returns a {@linkplain Scope#continuation continuation} of the current scope, or null. */
+    /** Returns a {@linkplain Scope#continuation continuation} of the {@linkplain #marked marked} scope, or null. */
     public static Scope continuation() {
-        Scope scope = current();
+        Scope scope = marked();
         return scope == null ? null : scope.continuation();
     }
 
@@ -122,7 +179,7 @@ public final class Scopes {
 
     /** Does the same, if the command has {@link Capability#LIBRARY_TASKS}. */
     public static void suspendForLibraryTasks() {
-        if (has(Capability.LIBRARY_TASKS)) {
+        if (hasMark(Capability.LIBRARY_TASKS)) {
             suspend();
         } else {
             reenter();

@@ -76,7 +76,11 @@ public final class Tasks {
                 rule(FUTURE_TASK, "<init>(Runnable, Object)", BIND_RUNNABLE),
                 rule(FUTURE_TASK, "<init>(Callable)", BIND_CALLABLE),
                 rule(SCHEDULED_POOL, "schedule(..)", DELAYED),
-                rule(SCHEDULED_POOL, "scheduleAtFixedRate(..) | scheduleWithFixedDelay(..)", SUSPENDED),
+                rule(
+                        SCHEDULED_POOL,
+                        "scheduleAtFixedRate(..) | scheduleWithFixedDelay(..)",
+                        replaceArgument(0, call(Tasks.class, "markPeriodic", argument(0))),
+                        SUSPENDED),
                 rule(FORK_JOIN_TASK, "<init>()", after(call(Tasks.class, "createForkJoinTask", THIS))),
                 rule(FORK_JOIN_TASK, "doExec()", scoped(call(Tasks.class, "enterForkJoinTask", THIS))),
                 rule(FORK_JOIN_TASK + "$AdaptedRunnable", "<init>(..)", BIND_RUNNABLE),
@@ -89,16 +93,33 @@ public final class Tasks {
 
     /** Returns the scope for work that the calling code hands over, or null outside a command. */
     public static Scope capture(String kind) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         return scope == null ? null : capture(scope, kind, Caller.find());
     }
 
-    private static Scope capture(Scope scope, String kind, Caller caller) {
+    static Scope capture(Scope scope, String kind, Caller caller) {
         return caller.role() == Role.APPLICATION ? scope.fork(kind + "/" + caller.name()) : scope.continuation();
     }
 
+    /** Returns the scope for a periodic task, which has the mark but no values. It is null before generator 8. */
+    public static Scope capturePeriodic() {
+        Scope scope = Scopes.marked();
+        return scope == null || !scope.command().marksLateWork()
+                ? null
+                : scope.fork("periodic").withoutValues();
+    }
+
+    /** Does the same, unless a pool or a client is scheduling its own housekeeping. */
+    static Scope capturePeriodicOfApplication() {
+        return Scopes.marked() == null || Caller.find().isInfrastructure() ? null : capturePeriodic();
+    }
+
+    public static Runnable markPeriodic(Runnable task) {
+        return Scoped.runnable(capturePeriodicOfApplication(), task);
+    }
+
     public static void startThread(Thread thread) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         if (scope == null || isPoolThread(thread)) {
             return;
         }
@@ -115,7 +136,7 @@ public final class Tasks {
     }
 
     public static Runnable bindRunnable(Runnable task) {
-        return Scopes.current() == null || resumesVirtualThread(task) ? task : Scoped.runnable(capture("task"), task);
+        return Scopes.marked() == null || resumesVirtualThread(task) ? task : Scoped.runnable(capture("task"), task);
     }
 
     /** The scheduler submits such a task each time that a virtual thread wakes up. The thread has its own scope. */
@@ -128,7 +149,7 @@ public final class Tasks {
     }
 
     public static void enterDelayed(long delay, TimeUnit unit) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         Scopes.enter(scope == null || unit == null ? scope : scope.delayedBy(unit.toNanos(delay)));
     }
 
@@ -157,7 +178,7 @@ public final class Tasks {
     }
 
     public static void createForkJoinTask(ForkJoinTask<?> task) {
-        if (Scopes.current() != null && !wrapsBoundFunction(task)) {
+        if (Scopes.marked() != null && !wrapsBoundFunction(task)) {
             FORK_JOIN_SCOPES.put(task, capture("task"));
         }
     }

@@ -68,7 +68,7 @@ public final class Coroutines {
     }
 
     public static void bind(Object continuation) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         if (scope != null) {
             SCOPES.put(continuation, scope);
         }
@@ -76,7 +76,7 @@ public final class Coroutines {
 
     /** A parallel coroutine has a fork that is named after its block. {@code runBlocking} continues its caller. */
     public static void enterNew(Object coroutine, Object block) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         if (scope == null || !scope.command().has(Capability.LIBRARY_TASKS) || BLOCKING.matches(coroutine)) {
             Scopes.reenter();
             return;
@@ -97,7 +97,7 @@ public final class Coroutines {
         if (scope != null && scope.command().has(Capability.LIBRARY_TASKS)) {
             endDelay(continuation, scope);
             Scopes.resume(scope);
-        } else if (Scopes.has(Capability.LIBRARY_TASKS) || scope == null && Scopes.isInherited()) {
+        } else if (Scopes.hasMark(Capability.LIBRARY_TASKS) || scope == null && Scopes.isInherited()) {
             Scopes.suspend();
         } else {
             Scopes.reenter();

@@ -42,6 +42,10 @@ public final class EventLoops {
                 rule(EVENT_LOOP, "execute(Runnable, boolean)", continued),
                 rule(EVENT_LOOP, "doStartThread()", SUSPENDED),
                 rule(SCHEDULER, "schedule(Runnable, long, TimeUnit)", Tasks.DELAYED, continued),
+                rule(
+                        SCHEDULER,
+                        "scheduleAtFixedRate(..) | scheduleWithFixedDelay(..)",
+                        replaceArgument(0, call(EventLoops.class, "markPeriodic", argument(0)))),
                 rule("org/jboss/threads/EnhancedQueueExecutor", "execute(Runnable)", Tasks.BIND_RUNNABLE),
                 // A worker that a command has started also runs the tasks of reads.
                 optionalRule("org/jboss/threads/EnhancedQueueExecutor$ThreadBody", "run()", SUSPENDED),
@@ -70,18 +74,23 @@ public final class EventLoops {
         return Scoped.runnable(Scopes.continuation(), task);
     }
 
+    /** Vert.x's periodic timers are among these. */
+    public static Runnable markPeriodic(Runnable task) {
+        return Scoped.runnable(Tasks.capturePeriodic(), task);
+    }
+
     public static void addListener(Object listener) {
         LISTENERS.put(listener, Scopes.continuation());
     }
 
     public static void addListenerToCompleted(Object listener) {
-        if (Scopes.has(Capability.COMPLETED_FUTURES)) {
+        if (Scopes.hasMark(Capability.COMPLETED_FUTURES)) {
             addListener(listener);
         }
     }
 
     /** A listener runs in the command that added it. Another one may complete the future, by releasing a connection. */
     public static void enterListener(Object listener) {
-        Scopes.enter(LISTENER_ARRAY.matches(listener) ? Scopes.current() : LISTENERS.remove(listener));
+        Scopes.enter(LISTENER_ARRAY.matches(listener) ? Scopes.marked() : LISTENERS.remove(listener));
     }
 }

@@ -59,7 +59,7 @@ public final class GuavaFutures {
 
     /** Guava adds some listeners only to an unfinished future. Each class of listener therefore has its own forks. */
     public static Runnable bindListener(Object source, Runnable listener) {
-        if (listener == null || !Scopes.has(Capability.LIBRARY_TASKS) || isDelegation(listener)) {
+        if (listener == null || !Scopes.hasMark(Capability.LIBRARY_TASKS) || isDelegation(listener)) {
             return listener;
         }
         Scope scope = CompletionTimes.follow(source, Tasks.capture("listener/" + Caller.nameOf(listener.getClass())));
@@ -75,6 +75,6 @@ public final class GuavaFutures {
     }
 
     public static Object bindCombiner(Object function) {
-        return Scopes.has(Capability.LIBRARY_TASKS) ? Scoped.proxy(Tasks.capture("combiner"), function) : function;
+        return Scopes.hasMark(Capability.LIBRARY_TASKS) ? Scoped.proxy(Tasks.capture("combiner"), function) : function;
     }
 }

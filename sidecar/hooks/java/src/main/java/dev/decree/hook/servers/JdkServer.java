@@ -105,7 +105,7 @@ public final class JdkServer {
     public static void enterFilter() {
         Exchange exchange = EXCHANGE.get();
         EXCHANGE.remove();
-        Scopes.enter(exchange == null ? Scopes.current() : Requests.scope(exchange.connection()));
+        Scopes.enter(exchange == null ? Scopes.marked() : Requests.scope(exchange.connection()));
     }
 
     private static boolean isWorkerThread() {
