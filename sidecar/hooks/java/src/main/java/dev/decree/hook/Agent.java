@@ -2,6 +2,8 @@ package dev.decree.hook;
 
 import dev.decree.hook.clients.ClassAddresses;
 import dev.decree.hook.clients.DirectCalls;
+import dev.decree.hook.clients.Refusals;
+import dev.decree.hook.clients.TrustedIssuers;
 import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.HookHeader;
 import dev.decree.hook.command.Initialization;
@@ -25,6 +27,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 
 /** The entry point that {@code -javaagent} runs before the application. */
@@ -42,9 +45,12 @@ public final class Agent {
             Requests.configure(new HookHeader(readToken(directory)), new Handlers(new File(directory, "handlers")));
             ClassAddresses.configure(new File(directory, "addresses"));
             DirectCalls.configure(new File(directory, "status"));
+            Refusals.configure(new File(directory, "blocked"));
+            TrustedIssuers.configure(new File(directory, "status"));
             WrittenFiles.configure(directory);
             StartupSeed.configure(new File(directory, "seed"));
             Initialization.beginStartup();
+            openHttpClient(instrumentation);
             install(instrumentation);
         } catch (IOException
                 | URISyntaxException
@@ -66,6 +72,15 @@ public final class Agent {
     private static String readToken(File directory) throws IOException {
         try (InputStream input = new FileInputStream(new File(directory, "token"))) {
             return new String(input.readAllBytes(), StandardCharsets.ISO_8859_1);
+        }
+    }
+
+    /** Lets the hook, but not the application, create the requests with which the JDK's client follows redirects. */
+    private static void openHttpClient(Instrumentation instrumentation) {
+        Module client = ModuleLayer.boot().findModule("java.net.http").orElse(null);
+        if (client != null) {
+            Map<String, Set<Module>> opens = Map.of("jdk.internal.net.http", Set.of(Agent.class.getModule()));
+            instrumentation.redefineModule(client, Set.of(), Map.of(), opens, Set.of(), Map.of());
         }
     }
 

@@ -10,10 +10,13 @@ import dev.decree.hook.bytecode.MethodEdit;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.clients.ApacheClients;
 import dev.decree.hook.clients.ApacheRouting;
+import dev.decree.hook.clients.EntryPoints;
 import dev.decree.hook.clients.JdkClients;
 import dev.decree.hook.clients.JdkRedirects;
 import dev.decree.hook.clients.JdkRouting;
 import dev.decree.hook.clients.NettyClients;
+import dev.decree.hook.clients.NettyConnections;
+import dev.decree.hook.clients.NettyTimeouts;
 import dev.decree.hook.clients.OkHttp;
 import dev.decree.hook.clients.OkHttpRouting;
 import dev.decree.hook.clients.ReactorRouting;
@@ -33,11 +36,13 @@ import dev.decree.hook.jdk.SerializedSets;
 import dev.decree.hook.jdk.Signatures;
 import dev.decree.hook.jdk.Stages;
 import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.jdk.TemporaryFiles;
 import dev.decree.hook.jdk.Timeouts;
 import dev.decree.hook.jdk.Timers;
 import dev.decree.hook.jdk.Tls;
 import dev.decree.hook.jdk.Waits;
 import dev.decree.hook.jdk.WallClock;
+import dev.decree.hook.jdk.WorkQueues;
 import dev.decree.hook.jdk.WrittenFiles;
 import dev.decree.hook.libraries.BouncyCastle;
 import dev.decree.hook.libraries.Caffeine;
@@ -105,6 +110,8 @@ final class Rules {
         add(Rejections.rules());
         add(Stages.rules());
         add(Timers.rules());
+        add(WorkQueues.rules());
+        add(TemporaryFiles.rules());
         add(WrittenFiles.rules());
     }
 
@@ -126,7 +133,11 @@ final class Rules {
         add(ApacheRouting.rules());
         add(ReactorRouting.rules());
         add(VertxRouting.rules());
+        add(NettyTimeouts.rules());
+
         add(Sockets.rules());
+        add(NettyConnections.rules());
+        add(EntryPoints.rules());
     }
 
     private void addLibraryRules() {

@@ -5,19 +5,23 @@ import static dev.decree.trials.support.RoutingContract.url;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.decree.trials.support.FakeServer;
+import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.RecordingContract;
 import dev.decree.trials.support.Replica;
 import dev.decree.trials.support.Replicas;
-import dev.decree.trials.support.RoutingContract;
 import dev.decree.trials.support.Scenario;
 import dev.decree.trials.support.StreamContract;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.io.OutputStream;
 import java.net.CookieHandler;
 import java.net.CookieManager;
 import java.net.HttpCookie;
 import java.net.HttpURLConnection;
 import java.net.Proxy;
 import java.net.ProxySelector;
+import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.net.URL;
 import java.net.URLConnection;
@@ -26,14 +30,22 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandlers;
+import java.net.http.HttpTimeoutException;
 import java.net.http.WebSocket;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Flow;
+import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import javax.net.ssl.HttpsURLConnection;
 import org.junit.jupiter.api.Nested;
@@ -45,9 +57,9 @@ class JdkRoutingTest {
     private static final HttpClient CLIENT = HttpClient.newHttpClient();
 
     @Nested
-    class Client extends RoutingContract {
+    class Client extends RecordingContract {
         Client() {
-            super(Client::post, true);
+            super(Client::post, true, "head=N", HttpTimeoutException.class);
         }
 
         static String post() throws Exception {
@@ -58,6 +70,7 @@ class JdkRoutingTest {
             HttpRequest.Builder request =
                     HttpRequest.newBuilder(URI.create(url())).POST(BodyPublishers.ofString(QUESTION));
             HEADERS.forEach(request::header);
+            request.timeout(timeout());
             HttpResponse<String> response = client.build().send(request.build(), BodyHandlers.ofString());
             assertEquals(response.uri(), response.request().uri());
             return response.uri() + " " + response.body();
@@ -65,9 +78,19 @@ class JdkRoutingTest {
     }
 
     @Nested
-    class Connection extends RoutingContract {
+    class Connection extends RecordingContract {
         Connection() {
-            super(Connection::post, true);
+            super(Connection::post, true, "head=N, pause=N", SocketTimeoutException.class);
+        }
+
+        @Override
+        protected boolean keepsHeadersInARedirect() {
+            return false;
+        }
+
+        @Override
+        protected boolean routesARedirectFromADirectAddress() {
+            return false;
         }
 
         static String post() throws IOException {
@@ -79,6 +102,7 @@ class JdkRoutingTest {
             }
             HEADERS.forEach(connection::setRequestProperty);
             connection.setDoOutput(true);
+            connection.setReadTimeout((int) timeout().toMillis());
             connection.getOutputStream().write(QUESTION.getBytes(StandardCharsets.UTF_8));
             assertEquals(200, ((HttpURLConnection) connection).getResponseCode());
             try (InputStream body = connection.getInputStream()) {
@@ -172,18 +196,115 @@ class JdkRoutingTest {
     }
 
     @Test
-    void aWebSocketStaysDirectAndIsReported() throws Exception {
+    void aWebSocketStaysDirectAndIsReportedUnderGenerator7() throws Exception {
         Replica replica = Replicas.withRoomForReports();
         Scenario open = JdkRoutingTest::openWebSocket;
         try (FakeServer sidecar = FakeServer.responding("");
                 FakeServer service = FakeServer.responding("")) {
-            replica.body(replica.send(replica.request(open.path(), Replica.header(1, 1))
+            replica.body(replica.send(replica.request(open.path(), Replica.header(7, 1, 1))
                     .header("url", "ws://" + service.address() + "/chat")
                     .header("decree-hook-routes", sidecar.address() + " llm=http://" + service.address())));
             assertEquals("websocket", service.take().headers().get("upgrade"));
             assertEquals(
                     "http 127.0.0.1 " + service.port() + " GET " + open.path() + "\n",
                     replica.directCall("127.0.0.1", service.port()));
+        }
+    }
+
+    static Stream<Scenario> streamedUploads() {
+        return Stream.of(
+                () -> CLIENT.send(
+                        HttpRequest.newBuilder(URI.create(url()))
+                                .POST(BodyPublishers.ofInputStream(
+                                        () -> new ByteArrayInputStream(new byte[] {'u', 'p'})))
+                                .build(),
+                        BodyHandlers.ofString()),
+                () -> {
+                    HttpURLConnection connection =
+                            (HttpURLConnection) URI.create(url()).toURL().openConnection();
+                    connection.setDoOutput(true);
+                    connection.setChunkedStreamingMode(0);
+                    try (OutputStream body = connection.getOutputStream()) {
+                        body.write(new byte[] {'u', 'p'});
+                    }
+                    return connection.getResponseCode();
+                });
+    }
+
+    @ParameterizedTest
+    @MethodSource("streamedUploads")
+    void anUploadIsStreamedToTheSidecar(Scenario upload) throws Exception {
+        try (FakeServer sidecar = FakeServer.responding("")) {
+            route(sidecar, upload);
+            FakeServer.Request request = sidecar.take();
+            assertEquals("chunked", request.headers().get("transfer-encoding"));
+            assertEquals("up", request.body());
+        }
+    }
+
+    @Test
+    void aHeadResponseKeepsItsLength() throws Exception {
+        String response = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 42\r\n\r\n";
+        try (FakeServer sidecar = new FakeServer((request, output) -> FakeServer.write(output, response))) {
+            assertEquals("42 42", route(sidecar, () -> {
+                HttpURLConnection connection =
+                        (HttpURLConnection) URI.create(url()).toURL().openConnection();
+                connection.setRequestMethod("HEAD");
+                HttpRequest head = HttpRequest.newBuilder(URI.create(url()))
+                        .method("HEAD", BodyPublishers.noBody())
+                        .build();
+                return connection.getContentLength() + " "
+                        + CLIENT.send(head, BodyHandlers.discarding())
+                                .headers()
+                                .firstValue("content-length")
+                                .orElseThrow();
+            }));
+        }
+    }
+
+    @Test
+    void eachJobHasItsOwnTaskTagInEveryReplica() throws Exception {
+        Map<String, String> tags = tagsOfJobs(Replicas.first());
+        assertEquals(4, Set.copyOf(tags.values()).size(), tags.toString());
+        assertEquals(tags, tagsOfJobs(Replicas.second()));
+    }
+
+    @Test
+    void aCallShiftsNoRandomValue() throws Exception {
+        Scenario draw = () -> {
+            if (url() != null) {
+                URI.create(url()).toURL().openStream().close();
+            }
+            return Programs.values();
+        };
+        try (FakeServer sidecar = FakeServer.responding("")) {
+            assertEquals(Replicas.second().command(draw), route(sidecar, draw));
+        }
+    }
+
+    private static Map<String, String> tagsOfJobs(Replica replica) throws Exception {
+        Scenario jobs = () -> {
+            ExecutorService pool = Executors.newFixedThreadPool(2);
+            List<Future<?>> results = new ArrayList<>();
+            for (int job = 0; job < 4; job++) {
+                HttpRequest request = HttpRequest.newBuilder(URI.create("http://model.invalid/" + job))
+                        .build();
+                results.add(pool.submit(() -> CLIENT.send(request, BodyHandlers.discarding())));
+            }
+            pool.shutdown();
+            for (Future<?> result : results) {
+                await(result);
+            }
+            return "";
+        };
+        try (FakeServer sidecar = FakeServer.responding("")) {
+            replica.body(replica.send(replica.request(jobs.path(), Replica.header(1, Replica.LOG_TIME))
+                    .header("decree-hook-routes", sidecar.address())));
+            Map<String, String> tags = new TreeMap<>();
+            for (FakeServer.Request request = sidecar.take(); request != null; request = sidecar.take()) {
+                tags.put(request.line(), request.headers().get("decree-task"));
+            }
+            return tags;
         }
     }
 

@@ -10,6 +10,7 @@ import dev.decree.trials.support.Scenario;
 import dev.decree.trials.support.ScenarioServer;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
+import java.io.File;
 import java.io.ObjectInputStream;
 import java.io.ObjectOutputStream;
 import java.math.BigInteger;
@@ -21,6 +22,7 @@ import java.util.Collections;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
 import java.util.SplittableRandom;
 import java.util.UUID;
 import java.util.concurrent.ThreadLocalRandom;
@@ -145,13 +147,28 @@ class RandomnessTest {
     }
 
     @Test
-    void temporaryFilesKeepRandomNames() throws Exception {
+    void temporaryFilesKeepRandomNamesBeforeGenerator8() throws Exception {
         Scenario name = () -> {
             Path file = Files.createTempFile("decree", null);
             Files.delete(file);
             return file;
         };
-        assertNotEquals(first().command(name), first().command(name));
+        assertNotEquals(first().commandOfGenerator(7, name), first().commandOfGenerator(7, name));
+    }
+
+    @Test
+    void temporaryFilesHaveEqualNamesEvenIfThoseAreTaken() throws Exception {
+        Scenario create = () -> Files.createTempFile("decree", null) + "\n" + File.createTempFile("decree", null);
+        List<Path> files = Stream.of(first().command(create), second().command(create), first().read(create))
+                .flatMap(String::lines)
+                .map(Path::of)
+                .toList();
+        for (Path file : files) {
+            Files.delete(file);
+        }
+        List<Path> names = files.stream().map(Path::getFileName).toList();
+        assertEquals(names.subList(0, 2), names.subList(2, 4));
+        assertEquals(4, Set.copyOf(names).size());
     }
 
     private static String newId() {

@@ -64,7 +64,7 @@ public final class ApacheClients {
     public static void markAsync(Object request) {
         Object authority = Reflect.call(request, "getAuthority");
         Object host = authority == null ? null : Reflect.call(authority, "getHostName");
-        boolean isRetry = Scopes.current() == null && Reflect.call(request, "getFirstHeader", CallMark.HEADER) != null;
+        boolean isRetry = Scopes.marked() == null && Reflect.call(request, "getFirstHeader", CallMark.HEADER) != null;
         Object scheme = Reflect.call(request, "getScheme");
         boolean isOwnRead =
                 host != null && CallMark.isOwnRead(scheme, host, (Integer) Reflect.call(authority, "getPort"));
@@ -74,7 +74,7 @@ public final class ApacheClients {
     }
 
     public static Object bindCallback(Object callback) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         return scope == null ? callback : Scoped.proxy(scope.fork("call/apache"), callback);
     }
 

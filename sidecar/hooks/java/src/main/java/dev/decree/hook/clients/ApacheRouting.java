@@ -1,15 +1,20 @@
 package dev.decree.hook.clients;
 
+import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Advice.replaceResult;
 import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.bestEffortRule;
 
 import dev.decree.hook.bytecode.Advice;
+import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Command;
 import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.WeakIdentityMap;
+import java.net.ConnectException;
 import java.net.URI;
 import java.util.List;
 
@@ -21,23 +26,37 @@ import java.util.List;
  */
 public final class ApacheRouting {
     private static final String CHAIN_4 = "org/apache/http/impl/execchain/";
+    private static final String CONNECTION_4 = "org/apache/http/impl/DefaultBHttpClientConnection";
+    private static final String CONNECTION_5 = "org/apache/hc/core5/http/impl/io/DefaultBHttpClientConnection";
+    private static final String STREAM_5 = "org/apache/hc/core5/http/impl/nio/ClientHttp1StreamHandler";
     private static final String EXECUTE_4 =
             "execute(HttpRoute, HttpRequestWrapper, HttpClientContext, HttpExecutionAware)";
 
     /** The requests that version 4 sends in place of the application's, and their routes. */
     private static final WeakIdentityMap<Object> ROUTES = new WeakIdentityMap<>();
-    /** The detours of version 5's requests, and of the latest attempt of each exchange's runtime. */
+    /** The detours of requests, and of the latest attempt of each exchange's runtime. */
     private static final WeakIdentityMap<Detour> DETOURS = new WeakIdentityMap<>();
-    /** The command of each exchange, by its runtime. An asynchronous retry runs on a thread of the client. */
-    private static final WeakIdentityMap<Command> COMMANDS = new WeakIdentityMap<>();
+    /** The sender of each exchange, by its runtime. An asynchronous retry runs on a thread of the client. */
+    private static final WeakIdentityMap<Sender> SENDERS = new WeakIdentityMap<>();
 
     private ApacheRouting() {}
 
     public static List<Rule> rules() {
         Advice request = replaceArgument(1, call(ApacheRouting.class, "chooseRequest", argument(0), argument(1)));
         Advice route = replaceArgument(0, call(ApacheRouting.class, "chooseRoute", argument(0), argument(1)));
-        Advice send = replaceArgument(0, call(ApacheRouting.class, "send", argument(0)));
+        Operand channel = field("outputChannel");
+        Advice raise = replaceResult(call(ApacheFailures.class, "raise", THIS));
         return List.of(
+                bestEffortRule(
+                        CONNECTION_4,
+                        "sendRequestHeader(HttpRequest)",
+                        before(call(ApacheRouting.class, "sendVersion4", THIS, argument(0)))),
+                bestEffortRule(CONNECTION_4, "receiveResponseHeader()", raise),
+                bestEffortRule(CONNECTION_5, "receiveResponseHeader()", raise),
+                bestEffortRule(
+                        STREAM_5,
+                        "consumeHeader(HttpResponse, EntityDetails)",
+                        replaceArgument(0, call(ApacheFailures.class, "raise", argument(0), channel))),
                 bestEffortRule(CHAIN_4 + "MainClientExec", EXECUTE_4, request, route),
                 bestEffortRule(CHAIN_4 + "MinimalClientExec", EXECUTE_4, request, route),
                 bestEffortRule(
@@ -48,31 +67,31 @@ public final class ApacheRouting {
                         "org/apache/hc/client5/http/impl/async/AsyncConnectExec",
                         "execute(HttpRequest, AsyncEntityProducer, Scope, AsyncExecChain, AsyncExecCallback)",
                         replaceArgument(2, call(ApacheRouting.class, "chooseScope", argument(0), argument(2)))),
-                bestEffortRule(
-                        "org/apache/hc/core5/http/impl/io/DefaultBHttpClientConnection",
-                        "sendRequestHeader(ClassicHttpRequest)",
-                        send),
-                bestEffortRule(
-                        "org/apache/hc/core5/http/impl/nio/ClientHttp1StreamHandler",
-                        "commitRequest(HttpRequest, EntityDetails)",
-                        send));
+                bestEffortRule(CONNECTION_5, "sendRequestHeader(ClassicHttpRequest)", send(THIS)),
+                bestEffortRule(STREAM_5, "commitRequest(HttpRequest, EntityDetails)", send(channel)));
+    }
+
+    private static Advice send(Operand connection) {
+        return replaceArgument(0, call(ApacheRouting.class, "sendVersion5", connection, argument(0)));
     }
 
     /** Returns the request that version 4 sends. */
-    public static Object chooseRequest(Object route, Object request) {
+    public static Object chooseRequest(Object route, Object request) throws ConnectException {
         Sockets.cover("org.apache.http.impl.execchain.");
         return BestEffort.attempt(
                 () -> {
                     Url url = urlOf(route, BestEffort.get(request, "getRequestLine", "getUri"));
-                    if (Routing.isForSidecar(url)) {
-                        return hasProxy(route) ? copyFor(url, route, request) : request;
-                    }
-                    Object routed = Routing.route(Routing.caller(), url, isRoutable(request), detour -> {
+                    Object routed = Routing.route(Sender.current(), url, isRoutable(request), found -> {
+                        Detour detour = found.through(() -> proxyOf(route, request));
                         Object copy = copyFor(detour.sidecar(), route, request);
+                        DETOURS.put(copy, detour);
                         detour.addHeadersAndHost((name, value) -> BestEffort.call(copy, "setHeader", name, value));
                         return copy;
                     });
-                    return routed == null ? request : routed;
+                    if (routed != null) {
+                        return routed;
+                    }
+                    return Routing.isForSidecar(url) && hasProxy(route) ? copyFor(url, route, request) : request;
                 },
                 request);
     }
@@ -94,27 +113,28 @@ public final class ApacheRouting {
     }
 
     /** Returns the scope, in Apache's sense, whose route version 5 connects to. */
-    public static Object chooseScope(Object request, Object scope) {
+    public static Object chooseScope(Object request, Object scope) throws ConnectException {
         Sockets.cover("org.apache.hc.client5.http.impl.classic.ConnectExec");
         return BestEffort.attempt(
                 () -> {
                     Object route = BestEffort.field(scope, "route");
                     Url url = urlOf(route, BestEffort.call(request, "getPath"));
-                    if (Routing.isForSidecar(url)) {
-                        return hasProxy(route) ? bypassProxy(url, request, scope) : scope;
-                    }
                     Object runtime = BestEffort.field(scope, "execRuntime");
-                    if (COMMANDS.get(runtime) == null) {
-                        COMMANDS.put(runtime, Routing.caller());
+                    if (SENDERS.get(runtime) == null) {
+                        SENDERS.put(runtime, Sender.current());
                     }
                     boolean isRoutable = isRoutable(request) && canReachSidecar(runtime);
-                    Object routed = Routing.route(COMMANDS.get(runtime), url, isRoutable, detour -> {
+                    Object routed = Routing.route(SENDERS.get(runtime), url, isRoutable, found -> {
+                        Detour detour = found.through(() -> proxyOf(route, request));
                         Object copy = scopeFor(detour.sidecar(), scope);
                         DETOURS.put(request, detour);
                         DETOURS.put(runtime, detour);
                         return copy;
                     });
-                    return routed == null ? scope : routed;
+                    if (routed != null) {
+                        return routed;
+                    }
+                    return Routing.isForSidecar(url) && hasProxy(route) ? bypassProxy(url, request, scope) : scope;
                 },
                 scope);
     }
@@ -153,10 +173,15 @@ public final class ApacheRouting {
                 scope.getClass(), id, route, request, dependency, context, runtime, scheduler, attempts);
     }
 
+    public static void sendVersion4(Object connection, Object request) {
+        ApacheFailures.onRequest(connection, request, request == null ? null : DETOURS.get(request));
+    }
+
     /** Returns the head that version 5 writes to the connection. */
-    public static Object send(Object request) {
+    public static Object sendVersion5(Object connection, Object request) {
         Detour detour = request == null ? null : DETOURS.get(request);
         if (detour == null) {
+            ApacheFailures.onRequest(connection, request, null);
             return request;
         }
         Object head = BestEffort.create(request.getClass(), BestEffort.call(request, "getMethod"), "/");
@@ -168,12 +193,25 @@ public final class ApacheRouting {
             BestEffort.call(head, "removeHeaders", "Connection");
         }
         detour.addHeadersAndHost((name, value) -> BestEffort.call(head, "setHeader", name, value));
+        ApacheFailures.onRequest(connection, head, detour);
         return head;
     }
 
     private static boolean isRoutable(Object request) {
         return !(Boolean) BestEffort.call(request, "containsHeader", "Upgrade")
                 && !"CONNECT".equals(BestEffort.call(request, "getMethod"));
+    }
+
+    private static String proxyOf(Object route, Object request) {
+        Object proxy = BestEffort.call(route, "getProxyHost");
+        Url url = proxy == null ? null : Url.parse((String) BestEffort.call(proxy, "toURI"));
+        return url == null ? null : Proxies.describe(url.host(), url.port(), headerOf(request, "Proxy-Authorization"));
+    }
+
+    /** Returns the first value of a request's or a response's header, or null. */
+    static Object headerOf(Object message, String name) {
+        Object header = BestEffort.call(message, "getFirstHeader", name);
+        return header == null ? null : BestEffort.call(header, "getValue");
     }
 
     private static boolean hasProxy(Object route) {

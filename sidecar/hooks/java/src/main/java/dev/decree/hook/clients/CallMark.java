@@ -22,7 +22,7 @@ final class CallMark {
 
     /** Returns the position of the current command, or {@code none}. */
     static String value() {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         return scope == null || !scope.command().isInLog()
                 ? "none"
                 : scope.command().position();
@@ -55,7 +55,7 @@ final class CallMark {
 
     /** Returns whether the running code's requests to its own class get the mark. */
     private static boolean marksOwnReads() {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         return scope != null && scope.command().isInLog() && scope.command().has(Capability.HANDLERS);
     }
 

@@ -2,50 +2,53 @@ package dev.decree.hook.clients;
 
 import java.util.List;
 import java.util.function.BiConsumer;
+import java.util.function.Supplier;
 
 /**
- * The way of one routed request to the sidecar.
+ * The way of one request to an upstream.
  *
  * @param original what the application has asked for
- * @param sidecar what the client requests in its place
- * @param position that of the command
+ * @param sidecar what the client requests in its place. It is the same if the application has named the upstream.
+ * @param proxy the value of {@code decree-proxy}, or null
  */
-record Detour(Url original, Url sidecar, String position) {
+record Detour(Url original, Url sidecar, Sender sender, String proxy) {
     static final String ORIGIN = "decree-origin";
+    static final String TASK = "decree-task";
+
+    private static final String PROXY = "decree-proxy";
+    private static final String DETACHED = "decree-detached";
+
     /** The headers that a routed request gains. They must not follow a redirect to another server. */
-    static final List<String> ADDED_HEADERS = List.of(CallMark.HEADER, ORIGIN, Routing.ACCEPT_STREAM);
+    static final List<String> ADDED_HEADERS =
+            List.of(CallMark.HEADER, ORIGIN, Routing.ACCEPT_STREAM, TASK, PROXY, DETACHED, TimeLimits.HEADER);
     /** The headers that it loses. */
     static final List<String> DROPPED_HEADERS = List.of("Host", "Proxy-Authorization", "Proxy-Connection");
 
-    /**
-     * Returns the detour by the longest matching prefix, or null.
-     *
-     * @param routes {@code ADDRESS NAME=PREFIX NAME=PREFIX ...}
-     */
-    static Detour find(String routes, Url url, String position) {
-        String[] fields = routes.split(" ");
-        String name = null;
-        int longest = -1;
-        for (int i = 1; i < fields.length; i++) {
-            int separator = fields[i].indexOf('=');
-            Url prefix = separator < 0 ? null : Url.parse(fields[i].substring(separator + 1));
-            if (prefix != null && prefix.target().length() > longest && isBelow(url, prefix)) {
-                name = fields[i].substring(0, separator);
-                longest = prefix.target().length();
-            }
-        }
-        Url api = name == null ? null : Url.parse("http://" + fields[0]);
-        if (api == null) {
-            return null;
-        }
-        String target = CallMark.UPSTREAMS + name + url.target().substring(longest);
-        return new Detour(url, new Url("http", api.host(), api.port(), target), position);
+    /** Returns whether the sidecar takes over the client's time limits, and reports failures by {@link CallError}. */
+    boolean delegatesFailures() {
+        return sender.recordsAll();
+    }
+
+    /** Returns this detour with the result of {@link Proxies}, if the sidecar needs that. */
+    Detour through(Supplier<String> proxyOfClient) {
+        return sender.recordsAll() && isRouted() ? new Detour(original, sidecar, sender, proxyOfClient.get()) : this;
     }
 
     /** Passes the headers that the request gains to {@code set}. */
     void addHeaders(BiConsumer<String, String> set) {
-        set.accept(CallMark.HEADER, position);
-        set.accept(ORIGIN, original.origin());
+        set.accept(CallMark.HEADER, sender.command().position());
+        if (isRouted()) {
+            set.accept(ORIGIN, original.origin());
+        }
+        if (proxy != null) {
+            set.accept(PROXY, proxy);
+        }
+        if (sender.recordsAll()) {
+            set.accept(TASK, sender.task());
+            if (sender.command().isDetached()) {
+                set.accept(DETACHED, "1");
+            }
+        }
     }
 
     /** Does the same, also with {@code Host}, for a client that has already set that. */
@@ -54,9 +57,7 @@ record Detour(Url original, Url sidecar, String position) {
         addHeaders(set);
     }
 
-    private static boolean isBelow(Url url, Url prefix) {
-        String path = url.path();
-        return url.origin().equals(prefix.origin())
-                && (path.equals(prefix.target()) || path.startsWith(prefix.target() + "/"));
+    private boolean isRouted() {
+        return !original.equals(sidecar);
     }
 }

@@ -3,10 +3,7 @@ package dev.decree.hook.clients;
 import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Scopes;
 import java.io.File;
-import java.io.FileOutputStream;
-import java.io.IOException;
-import java.io.OutputStream;
-import java.nio.charset.StandardCharsets;
+import java.net.InetSocketAddress;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
@@ -45,6 +42,14 @@ public final class DirectCalls {
         }
     }
 
+    /** Reports a TCP connection of the running code, unless that is telemetry. */
+    static void reportConnection(InetSocketAddress remote) {
+        Sender sender = Sender.current();
+        if (sender != null && !sender.isTelemetry()) {
+            report(sender.command(), "tcp", remote.getHostString(), remote.getPort());
+        }
+    }
+
     synchronized void write(String scheme, String host, int port, String request, long now) {
         String safeHost = host.replaceAll("[^a-z0-9.-]", "_");
         String name = "direct-" + safeHost.substring(0, Math.min(safeHost.length(), MAX_HOST_LENGTH)) + "_" + port;
@@ -52,22 +57,8 @@ public final class DirectCalls {
         boolean isDue = previous == null ? written.size() < MAX_ADDRESSES : now - previous >= REWRITE_INTERVAL;
         if (isDue) {
             written.put(name, now);
-            replace(name, scheme + " " + host.replaceAll("[^!-~]", "_") + " " + port + " " + request + "\n");
+            StatusFiles.replace(
+                    directory, name, scheme + " " + host.replaceAll("[^!-~]", "_") + " " + port + " " + request + "\n");
         }
-    }
-
-    /** The sidecar never sees a partial line, and may run as another user. */
-    private void replace(String name, String line) {
-        File draft = new File(directory, "draft-" + name);
-        try (OutputStream output = new FileOutputStream(draft)) {
-            output.write(line.getBytes(StandardCharsets.US_ASCII));
-        } catch (IOException error) {
-            // A command must not fail for want of a warning.
-            return;
-        }
-        draft.setReadable(true, false);
-        draft.setWritable(false, false);
-        draft.setWritable(true, true);
-        draft.renameTo(new File(directory, name));
     }
 }

@@ -32,7 +32,7 @@ public final class JdkClients {
                         "send(..) | sendAsync(..)",
                         replaceArgument(0, call(JdkClients.class, "markRequest", argument(0))),
                         replaceArgument(1, call(JdkClients.class, "bindBodyHandler", argument(1))),
-                        replaceArgument(0, call(JdkRouting.class, "route", argument(0))),
+                        replaceArgument(0, call(JdkRouting.class, "route", THIS, argument(0))),
                         replaceArgument(1, call(JdkRouting.class, "readUnits", argument(0), argument(1))),
                         SUSPENDED),
                 rule(

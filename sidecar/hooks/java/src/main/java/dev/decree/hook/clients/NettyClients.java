@@ -49,7 +49,8 @@ public final class NettyClients {
     public static void onRequest(Object pipeline, Object request) {
         BY_PIPELINE.put(pipeline, Scopes.continuation());
         ReactorRouting.onRequest(pipeline, request);
-        Sockets.onNettyRequest(pipeline, request);
+        NettyTimeouts.onRequest(pipeline, request);
+        NettyConnections.onRequest(pipeline, request);
         Object address = Reflect.get(pipeline, "channel", "remoteAddress");
         boolean isForSidecar = CallMark.hasMarkedPath(Reflect.call(request, "uri")) && CallMark.isLocal(address);
         if (isForSidecar || CallMark.isOwnRead(address)) {

@@ -53,7 +53,7 @@ public final class OkHttp {
     }
 
     public static void enqueue(Object call) {
-        Scope scope = Scopes.current();
+        Scope scope = Scopes.marked();
         ENQUEUED.put(call, scope == null ? null : scope.fork("call/okhttp"));
     }
 

@@ -12,12 +12,16 @@ import static dev.decree.hook.bytecode.Rule.bestEffortRule;
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.CallStack;
 import dev.decree.hook.support.WeakIdentityMap;
+import java.io.Closeable;
+import java.io.IOException;
+import java.net.ConnectException;
 import java.net.Proxy;
+import java.net.ProxySelector;
+import java.net.URI;
 import java.util.List;
 
 /**
@@ -40,15 +44,16 @@ public final class OkHttpRouting {
 
     public static List<Rule> rules() {
         Advice enqueue = before(call(OkHttpRouting.class, "enqueue", THIS));
+        Advice raise = replaceResult(call(OkHttpRouting.class, "raiseCallError"));
         Operand call = field("call");
         return List.of(
                 bestEffortRule(CALL, "enqueue(Callback)", enqueue),
                 bestEffortRule(CALL, "enterNetworkInterceptorExchange(..)", prepare(THIS)),
-                bestEffortRule(CHAIN, "proceed(Request)", proceed(call, field("exchange"))),
+                bestEffortRule(CHAIN, "proceed(Request)", proceed(call, field("exchange")), raise),
                 // Before version 4.4.
                 bestEffortRule("okhttp3/RealCall", "enqueue(Callback)", enqueue),
                 bestEffortRule("okhttp3/internal/connection/Transmitter", "prepareToConnect(Request)", prepare(call)),
-                bestEffortRule(CHAIN, "proceed(Request, Transmitter, Exchange)", proceed(call, argument(2)))
+                bestEffortRule(CHAIN, "proceed(Request, Transmitter, Exchange)", proceed(call, argument(2)), raise)
                         .optional(),
                 bestEffortRule(
                         "okhttp3/Address",
@@ -73,7 +78,7 @@ public final class OkHttpRouting {
     }
 
     private static Advice proceed(Operand call, Operand exchange) {
-        return replaceArgument(0, call(OkHttpRouting.class, "proceedConnected", call, exchange, argument(0)));
+        return replaceArgument(0, call(OkHttpRouting.class, "proceedConnected", THIS, call, exchange, argument(0)));
     }
 
     /** Replaces one of an address's settings. Its first two arguments are the host and the port. */
@@ -82,21 +87,23 @@ public final class OkHttpRouting {
     }
 
     public static void enqueue(Object call) {
-        if (Scopes.loggedCommand() != null && CallStack.isTelemetry()) {
+        if (Scopes.markedCommand() != null && CallStack.isTelemetry()) {
             TELEMETRY.put(call, true);
         }
     }
 
     /** Returns the request for which OkHttp finds a connection. */
-    public static Object prepareAttempt(Object call, Object request) {
+    public static Object prepareAttempt(Object call, Object request) throws ConnectException {
         Sockets.cover("okhttp3.internal.connection.");
         DETOURS.remove(call);
-        Command command = TELEMETRY.get(call) == null ? Routing.caller() : null;
+        Sender current = Sender.current();
+        Sender sender = current == null || TELEMETRY.get(call) == null ? current : current.asTelemetry();
         return BestEffort.attempt(
                 () -> {
                     boolean isUpgrade = BestEffort.call(request, "header", "Upgrade") != null
                             || "CONNECT".equals(BestEffort.call(request, "method"));
-                    Object routed = Routing.route(command, urlOf(request), !isUpgrade, detour -> {
+                    Object routed = Routing.route(sender, urlOf(request), !isUpgrade, found -> {
+                        Detour detour = found.through(() -> proxyOf(call, request));
                         Object copy = reroute(request, detour);
                         DETOURS.put(call, detour);
                         return copy;
@@ -107,9 +114,37 @@ public final class OkHttpRouting {
     }
 
     /** The chain has an exchange from the first interceptor on that has a connection. */
-    public static Object proceedConnected(Object call, Object exchange, Object request) {
+    public static Object proceedConnected(Object chain, Object call, Object exchange, Object request) {
         Detour detour = exchange == null ? null : DETOURS.remove(call);
-        return detour == null ? request : reroute(request, detour);
+        if (detour == null) {
+            return request;
+        }
+        Object routed = reroute(request, detour);
+        return detour.delegatesFailures()
+                ? BestEffort.attempt(() -> OkHttpTimeouts.delegate(chain, call, exchange, routed), routed)
+                : routed;
+    }
+
+    /** Takes what the rest of the chain has returned, so no interceptor sees a response that stands for an error. */
+    public static Object raiseCallError(Object response) throws IOException {
+        CallError error = Refusals.command() == null
+                ? null
+                : BestEffort.attempt(() -> CallError.of(BestEffort.call(response, "header", CallError.HEADER)), null);
+        if (error == null || !isFromSidecar(response)) {
+            return response;
+        }
+        ((Closeable) response).close();
+        throw error.toException();
+    }
+
+    private static String proxyOf(Object call, Object request) {
+        Object client = BestEffort.field(call, "client");
+        Proxy proxy = (Proxy) BestEffort.call(client, "proxy");
+        if (proxy == null) {
+            ProxySelector selector = (ProxySelector) BestEffort.call(client, "proxySelector");
+            proxy = Proxies.select(selector, (URI) BestEffort.get(request, "url", "uri"));
+        }
+        return Proxies.describe(proxy, BestEffort.call(request, "header", "Proxy-Authorization"));
     }
 
     private static Object reroute(Object request, Detour detour) {
@@ -149,7 +184,7 @@ public final class OkHttpRouting {
     public static Object acceptStream(Object request) {
         return BestEffort.attempt(
                 () -> {
-                    if (Scopes.loggedCommand() == null || !Routing.acceptsStream(urlOf(request))) {
+                    if (Scopes.markedCommand() == null || !Routing.acceptsStream(urlOf(request))) {
                         return request;
                     }
                     Object builder = BestEffort.call(request, "newBuilder");
@@ -163,11 +198,17 @@ public final class OkHttpRouting {
         return BestEffort.attempt(
                 () -> {
                     Units units = Units.of(BestEffort.call(response, "header", Units.HEADER));
-                    return units == null || !Routing.isForSidecar(urlOf(BestEffort.call(response, "request")))
-                            ? source
-                            : UnitSource.wrap(source, units);
+                    if (units == null || !isFromSidecar(response)) {
+                        return source;
+                    }
+                    QuietStreams.noteOpened(BestEffort.call(response, "header", QuietStreams.HEADER));
+                    return UnitSource.wrap(source, units);
                 },
                 source);
+    }
+
+    private static boolean isFromSidecar(Object response) {
+        return Routing.isForSidecar(urlOf(BestEffort.call(response, "request")));
     }
 
     private static Url urlOf(Object request) {

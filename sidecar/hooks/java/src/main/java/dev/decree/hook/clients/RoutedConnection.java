@@ -17,6 +17,7 @@ import java.util.AbstractMap.SimpleEntry;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Function;
 import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLPeerUnverifiedException;
 
@@ -31,48 +32,83 @@ final class RoutedConnection extends HttpsURLConnection {
     private static final int TEMPORARY_REDIRECT = 307;
     private static final List<String> CREDENTIALS = List.of("Authorization", "Cookie", "Cookie2");
 
+    private static final int MAX_REDIRECTS = 20;
+
     private final Proxy proxy;
+    private final Sender sender;
     /** The application's headers. The delegate does not tell them once it has connected. */
     private final List<Map.Entry<String, String>> headers = new ArrayList<>();
 
     private volatile HttpURLConnection delegate;
+    /** The application's URL for the delegate, or null if that is a direct connection. */
+    private URL routedUrl;
+
     private OutputStream output;
+    private int readTimeout;
+    private int redirects;
+    private boolean isStarted;
     private boolean isFinal;
-    private boolean isRedirected;
+    private IOException failure;
 
     /** Takes the proxy that the application has named, or null. */
-    RoutedConnection(URL original, Proxy proxy, HttpURLConnection sidecar) {
+    RoutedConnection(URL original, Proxy proxy, Sender sender, HttpURLConnection sidecar) {
         super(original);
         this.proxy = proxy;
+        this.sender = sender;
         delegate = sidecar;
+        routedUrl = original;
         sidecar.setInstanceFollowRedirects(false);
+    }
+
+    /** Returns the delegate, which may then connect. From generator 8 on, the sidecar gets its read timeout. */
+    private HttpURLConnection started() {
+        if (!isStarted && delegatesFailures()) {
+            int millis = readTimeout > 0 ? readTimeout : Integer.getInteger("sun.net.client.defaultReadTimeout", 0);
+            TimeLimits.ofReads(millis).addHeader(delegate::setRequestProperty);
+            delegate.setReadTimeout(0);
+        }
+        isStarted = true;
+        return delegate;
+    }
+
+    private boolean delegatesFailures() {
+        return sender.recordsAll() && routedUrl != null;
     }
 
     /** Returns the connection that has the last response. */
     private HttpURLConnection response() throws IOException {
-        if (!isFinal) {
-            int status = delegate.getResponseCode();
+        while (!isFinal) {
+            int status = started().getResponseCode();
             String location = delegate.getHeaderField("Location");
+            CallError error = delegatesFailures() ? CallError.of(delegate.getHeaderField(CallError.HEADER)) : null;
             isFinal = true;
-            if (getInstanceFollowRedirects() && REDIRECTS.contains(status) && location != null) {
+            if (error != null) {
+                failure = error.toException();
+                delegate.disconnect();
+            } else if (getInstanceFollowRedirects() && REDIRECTS.contains(status) && location != null) {
                 follow(status, location);
             }
+        }
+        if (failure != null) {
+            throw failure;
         }
         return delegate;
     }
 
-    private HttpURLConnection responseOrFailed() {
+    /** Reads the response's headers. A failed call has none. */
+    private <T> T fromHeaders(Function<HttpURLConnection, T> getter, T absent) {
         try {
-            return response();
+            return getter.apply(response());
         } catch (IOException error) {
-            // The delegate remembers the error, and has no headers.
-            return delegate;
+            // Without a failure of its own, the delegate remembers the error.
+            return failure == null ? getter.apply(delegate) : absent;
         }
     }
 
     @SuppressWarnings("deprecation")
     private void follow(int status, String location) throws IOException {
-        URL target = new URL(url, location);
+        URL previous = getURL();
+        URL target = new URL(previous, location);
         if (!target.getProtocol().equals(url.getProtocol())) {
             return;
         }
@@ -80,22 +116,38 @@ final class RoutedConnection extends HttpsURLConnection {
         if (output != null && !(output instanceof ByteArrayOutputStream)) {
             throw new HttpRetryException("cannot retry due to redirection, in streaming mode", status, location);
         }
-        HttpURLConnection next = open(target);
-        boolean becomesGet = getRequestMethod().equals("POST") && status != TEMPORARY_REDIRECT;
-        if (!becomesGet) {
-            next.setRequestMethod(getRequestMethod());
-            for (Map.Entry<String, String> header : headers) {
-                if (CREDENTIALS.stream().noneMatch(header.getKey()::equalsIgnoreCase)) {
-                    next.addRequestProperty(header.getKey(), header.getValue());
-                }
-            }
+        redirects++;
+        if (redirects >= MAX_REDIRECTS) {
+            failure = new ProtocolException("Server redirected too many times (" + redirects + ")");
+            return;
         }
+        String method = getRequestMethod();
+        if (method.equals("POST") && status != TEMPORARY_REDIRECT) {
+            method = "GET";
+            headers.clear();
+            output = null;
+        }
+        if (!sender.recordsAll() || !target.getAuthority().equalsIgnoreCase(previous.getAuthority())) {
+            headers.removeIf(header -> CREDENTIALS.stream().anyMatch(header.getKey()::equalsIgnoreCase));
+        }
+        resend(method, target);
+    }
+
+    /** Before generator 8, the target is a direct call, and the JDK follows any further redirect. */
+    private void resend(String method, URL target) throws IOException {
+        HttpURLConnection routed = sender.recordsAll() ? UrlConnections.routeRedirect(sender, target, proxy) : null;
+        HttpURLConnection next = routed == null ? open(target) : routed;
+        next.setInstanceFollowRedirects(!sender.recordsAll());
+        next.setRequestMethod(method);
+        headers.forEach(header -> next.addRequestProperty(header.getKey(), header.getValue()));
         delegate.disconnect();
         delegate = next;
-        isRedirected = true;
-        if (!becomesGet && output instanceof ByteArrayOutputStream body) {
+        routedUrl = routed == null ? null : target;
+        isStarted = false;
+        isFinal = !sender.recordsAll();
+        if (output instanceof ByteArrayOutputStream body) {
             next.setDoOutput(true);
-            body.writeTo(next.getOutputStream());
+            body.writeTo(started().getOutputStream());
         }
     }
 
@@ -108,7 +160,6 @@ final class RoutedConnection extends HttpsURLConnection {
         } finally {
             Scopes.exit();
         }
-        next.setInstanceFollowRedirects(true);
         next.setConnectTimeout(getConnectTimeout());
         next.setReadTimeout(getReadTimeout());
         if (next instanceof HttpsURLConnection secure) {
@@ -120,7 +171,7 @@ final class RoutedConnection extends HttpsURLConnection {
 
     @Override
     public URL getURL() {
-        return isRedirected ? delegate.getURL() : url;
+        return routedUrl == null ? delegate.getURL() : routedUrl;
     }
 
     /** The exception for a status from 400 on names the URL, and the sidecar's can differ among replicas. */
@@ -130,12 +181,12 @@ final class RoutedConnection extends HttpsURLConnection {
             return response().getInputStream();
         } catch (IOException error) {
             String address = delegate.getURL().toString();
-            if (isRedirected
+            if (routedUrl == null
                     || error.getMessage() == null
                     || !error.getMessage().contains(address)) {
                 throw error;
             }
-            String message = error.getMessage().replace(address, url.toString());
+            String message = error.getMessage().replace(address, routedUrl.toString());
             throw error instanceof FileNotFoundException
                     ? new FileNotFoundException(message)
                     : new IOException(message);
@@ -180,7 +231,7 @@ final class RoutedConnection extends HttpsURLConnection {
 
     @Override
     public void connect() throws IOException {
-        delegate.connect();
+        started().connect();
     }
 
     @Override
@@ -195,13 +246,13 @@ final class RoutedConnection extends HttpsURLConnection {
 
     @Override
     public OutputStream getOutputStream() throws IOException {
-        output = delegate.getOutputStream();
+        output = started().getOutputStream();
         return output;
     }
 
     @Override
     public InputStream getErrorStream() {
-        return delegate.getErrorStream();
+        return failure == null ? delegate.getErrorStream() : null;
     }
 
     @Override
@@ -216,22 +267,22 @@ final class RoutedConnection extends HttpsURLConnection {
 
     @Override
     public String getHeaderField(String name) {
-        return responseOrFailed().getHeaderField(name);
+        return fromHeaders(response -> response.getHeaderField(name), null);
     }
 
     @Override
     public String getHeaderField(int index) {
-        return responseOrFailed().getHeaderField(index);
+        return fromHeaders(response -> response.getHeaderField(index), null);
     }
 
     @Override
     public String getHeaderFieldKey(int index) {
-        return responseOrFailed().getHeaderFieldKey(index);
+        return fromHeaders(response -> response.getHeaderFieldKey(index), null);
     }
 
     @Override
     public Map<String, List<String>> getHeaderFields() {
-        return responseOrFailed().getHeaderFields();
+        return fromHeaders(HttpURLConnection::getHeaderFields, Map.of());
     }
 
     @Override
@@ -266,12 +317,13 @@ final class RoutedConnection extends HttpsURLConnection {
 
     @Override
     public int getReadTimeout() {
-        return delegate.getReadTimeout();
+        return readTimeout;
     }
 
     @Override
     public void setReadTimeout(int millis) {
-        delegate.setReadTimeout(millis);
+        delegate.setReadTimeout(isStarted && delegatesFailures() ? 0 : millis);
+        readTimeout = millis;
     }
 
     @Override

@@ -4,14 +4,14 @@ import dev.decree.hook.command.Capability;
 import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.BestEffort;
-import dev.decree.hook.support.CallStack;
+import java.net.ConnectException;
 import java.net.Proxy;
 import java.net.ProxySelector;
 import java.net.URI;
 import java.util.List;
 import java.util.function.Function;
 
-/** Decides for every HTTP client whether a request is the sidecar's, is routed to it, or is a direct call. */
+/** Decides for every HTTP client whether a request is the sidecar's, is routed to it, stays direct or is refused. */
 public final class Routing {
     static final String ACCEPT_STREAM = "decree-accept-stream";
 
@@ -20,45 +20,73 @@ public final class Routing {
 
     private Routing() {}
 
-    /** Returns the command on whose behalf the running code calls, or null. Telemetry calls for none. */
-    static Command caller() {
-        Command command = Scopes.loggedCommand();
-        return command == null || CallStack.isTelemetry() ? null : command;
-    }
-
     /**
-     * Routes a request, or else reports it if it is a direct call.
+     * Routes a request, or else {@linkplain #sendDirectly lets it go directly}.
      *
-     * @param command null outside a command
+     * @param sender null outside a command
      * @param url null if the client's is no HTTP URL
      * @param isRoutable false for an upgrade, for example
-     * @param reroute adapts the request, and may use {@link BestEffort}. If it throws, the request stays direct.
+     * @param reroute adapts the request, and may use {@link BestEffort}. If it throws, the request is not routed.
      * @return the result of {@code reroute}, or null if the request stays as it is
+     * @throws ConnectException if the request is refused
      */
-    static <T> T route(Command command, Url url, boolean isRoutable, Function<Detour, T> reroute) {
-        T rerouted = isRoutable ? tryRoute(command, url, reroute) : null;
+    static <T> T route(Sender sender, Url url, boolean isRoutable, Function<Detour, T> reroute)
+            throws ConnectException {
+        T rerouted = isRoutable ? tryRoute(sender, url, reroute) : null;
         if (rerouted == null) {
-            reportIfDirect(command, url);
+            sendDirectly(sender, url);
         }
         return rerouted;
     }
 
-    /** Does the same without the report. */
-    static <T> T tryRoute(Command command, Url url, Function<Detour, T> reroute) {
-        if (url == null || isForSidecar(url) || command == null || command.routes() == null) {
+    /** Does the same without a report or a refusal. */
+    static <T> T tryRoute(Sender sender, Url url, Function<Detour, T> reroute) {
+        Url sidecar = url == null ? null : sidecarUrl(sender, url);
+        if (sidecar == null) {
             return null;
         }
-        Detour detour = Detour.find(command.routes(), url, command.position());
-        if (detour == null) {
-            return null;
+        SIDECAR.add(sidecar.host(), sidecar.port());
+        if (sender.recordsAll() && url.scheme().equals("https")) {
+            TrustedIssuers.publish();
         }
-        SIDECAR.add(detour.sidecar().host(), detour.sidecar().port());
-        return BestEffort.attempt(() -> reroute.apply(detour), null);
+        return BestEffort.attempt(() -> reroute.apply(new Detour(url, sidecar, sender, null)), null);
     }
 
-    static void reportIfDirect(Command command, Url url) {
-        if (url != null && !isForSidecar(url) && command != null) {
-            DirectCalls.report(command, url.scheme(), url.host(), url.port());
+    /** Returns null unless the request is for an upstream, and the hook has to adapt it. */
+    private static Url sidecarUrl(Sender sender, Url url) {
+        boolean isForSidecar = isForSidecar(url);
+        if (sender == null || sender.command().routes() == null) {
+            return null;
+        }
+        Routes routes = Routes.of(sender.command());
+        if (!sender.recordsAll()) {
+            return isForSidecar || sender.isTelemetry() ? null : routes.byPrefix(url);
+        }
+        if (isForSidecar) {
+            return url.target().startsWith(CallMark.UPSTREAMS) ? url : null;
+        }
+        Url byPrefix = routes.byPrefix(url);
+        return byPrefix != null || isLeftAlone(sender, url) ? byPrefix : routes.byDefault(url);
+    }
+
+    /** Takes a request that is not routed. Before generator 8 it is reported. From then on it is allowed or refused. */
+    static void sendDirectly(Sender sender, Url url) throws ConnectException {
+        if (sender == null || !sender.recordsAll()) {
+            reportIfDirect(sender, url);
+        } else if (url != null && sender.isTelemetry()) {
+            NettyConnections.noteTelemetry(url.host(), url.port());
+        } else if (url != null && !isForSidecar(url) && !isLeftAlone(sender, url)) {
+            Refusals.refuse(sender.command(), url.scheme(), url.host(), url.port());
+        }
+    }
+
+    private static boolean isLeftAlone(Sender sender, Url url) {
+        return sender.isTelemetry() || Refusals.allows(sender.command(), url.host(), url.port());
+    }
+
+    static void reportIfDirect(Sender sender, Url url) {
+        if (url != null && !isForSidecar(url) && sender != null && !sender.isTelemetry()) {
+            DirectCalls.report(sender.command(), url.scheme(), url.host(), url.port());
         }
     }
 
@@ -81,7 +109,7 @@ public final class Routing {
 
     /** Returns whether the running code may get a stream from this URL, if its client's reads are repeatable. */
     static boolean acceptsStream(Url url) {
-        Command command = Scopes.loggedCommand();
+        Command command = Scopes.markedCommand();
         return command != null
                 && command.has(Capability.STREAMS)
                 && isForSidecar(url)

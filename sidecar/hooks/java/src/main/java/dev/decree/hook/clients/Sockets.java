@@ -1,54 +1,91 @@
 package dev.decree.hook.clients;
 
 import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.returnIf;
 import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.bestEffortRule;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Command;
 import dev.decree.hook.command.Scopes;
-import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.CallStack;
-import dev.decree.hook.support.InstanceOf;
+import dev.decree.hook.support.WeakIdentityMap;
+import java.net.ConnectException;
 import java.net.InetSocketAddress;
+import java.nio.channels.CompletionHandler;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArraySet;
+import java.util.concurrent.Future;
 
-/** Reports a command's TCP connections, except those of HTTP clients, which report each request. */
+/**
+ * Reports or refuses a command's traffic on the JDK's sockets and channels. HTTP clients and Netty are left out,
+ * because the hook decides about each of their requests.
+ */
 public final class Sockets {
+    private static final String CHANNEL = "sun/nio/ch/SocketChannelImpl";
+
     /** The classes and packages that report their connections in some other way. */
     private static final Set<String> COVERED =
             new CopyOnWriteArraySet<>(List.of("io.netty.channel.", "jdk.internal.net.http."));
+    /** The libraries that those belong to. */
+    private static final List<String> CLIENTS = List.of(
+            "io.netty.", "jdk.internal.net.http.", "okhttp3.", "org.apache.hc.", "org.apache.http.", "sun.net.");
+    /** What lies between a library and its socket. */
+    private static final List<String> STREAMS = List.of(
+            "dev.decree.hook.",
+            "java.io.",
+            "java.net.",
+            "java.nio.",
+            "java.security.",
+            "okio.",
+            "org.bouncycastle.",
+            "org.conscrypt.",
+            "sun.nio.",
+            "sun.security.");
 
-    /** Netty connects on an event loop, whose stack does not show for whom. */
-    private static final AddressSet COVERED_ON_NETTY = new AddressSet();
-
-    private static final InstanceOf TLS_HANDLER = new InstanceOf("io.netty.handler.ssl.SslHandler");
+    /** The addresses of the connections that the process has opened, as the application has named them. */
+    private static final WeakIdentityMap<InetSocketAddress> OUTGOING = new WeakIdentityMap<>();
+    /**
+     * The connections with a refusal, and its message. Nobody may write to one again: the refused bytes can still be in
+     * a buffer, which a driver flushes when it closes the connection.
+     */
+    private static final WeakIdentityMap<String> REFUSED = new WeakIdentityMap<>();
 
     private Sockets() {}
 
     public static List<Rule> rules() {
-        Advice connect = before(call(Sockets.class, "connect", argument(0)));
+        Advice connect = before(call(Sockets.class, "connect", THIS, argument(0)));
         return List.of(
                 bestEffortRule("java/net/Socket", "connect(SocketAddress, int)", connect),
                 bestEffortRule(
-                        "sun/nio/ch/SocketChannelImpl",
-                        "connect(SocketAddress) | blockingConnect(SocketAddress, long)",
-                        connect),
+                        "java/net/Socket$SocketOutputStream",
+                        "write(byte[], int, int)",
+                        before(call(Sockets.class, "write", field("parent")))),
+                bestEffortRule(CHANNEL, "connect(SocketAddress) | blockingConnect(SocketAddress, long)", connect),
+                bestEffortRule(
+                        CHANNEL, "write(..) | blockingWriteFully(..)", before(call(Sockets.class, "write", THIS))),
+                bestEffortRule(
+                        "sun/nio/ch/FileChannelImpl",
+                        "transferTo(long, long, WritableByteChannel)",
+                        before(call(Sockets.class, "write", argument(2)))),
                 bestEffortRule(
                         "sun/nio/ch/UnixAsynchronousSocketChannelImpl",
                         "implConnect(SocketAddress, Object, CompletionHandler)",
-                        connect),
-                // Here the address is not yet a proxy's. Native transports also pass through here.
+                        returnIf(
+                                call(Sockets.class, "refusesConnect", THIS, argument(0)),
+                                call(Sockets.class, "fail", THIS, argument(1), argument(2)))),
                 bestEffortRule(
-                        "io/netty/channel/DefaultChannelPipeline",
-                        "connect(..)",
-                        before(call(Sockets.class, "connectOnNetty", THIS, argument(0)))));
+                        "sun/nio/ch/AsynchronousSocketChannelImpl",
+                        "write(boolean, ByteBuffer, ByteBuffer[], long, TimeUnit, Object, CompletionHandler)",
+                        returnIf(
+                                call(Sockets.class, "refusesWrite", THIS),
+                                call(Sockets.class, "fail", THIS, argument(5), argument(6)))));
     }
 
     /** Records that the client with this class or package on its stack reports its requests. */
@@ -58,59 +95,80 @@ public final class Sockets {
         }
     }
 
-    /** Records that a client on Netty reports its requests to this address. */
-    static void coverOnNetty(String host, int port) {
-        COVERED_ON_NETTY.add(host, port);
-    }
-
-    public static void connect(Object address) {
-        if (Scopes.loggedCommand() != null
-                && address instanceof InetSocketAddress remote
-                && !CallStack.includes(COVERED)) {
-            report(remote);
-        }
-    }
-
-    public static void connectOnNetty(Object pipeline, Object address) {
-        if (Scopes.loggedCommand() == null || !(address instanceof InetSocketAddress remote)) {
+    public static void connect(Object socket, Object address) throws ConnectException {
+        if (!(address instanceof InetSocketAddress remote)) {
             return;
         }
-        BestEffort.run(() -> {
-            boolean isUdp =
-                    BestEffort.call(pipeline, "channel").getClass().getName().contains("Datagram");
-            if (!isUdp && !COVERED_ON_NETTY.contains(remote.getHostString(), remote.getPort())) {
-                report(remote);
-            }
-        });
+        OUTGOING.put(socket, remote);
+        Command command = Scopes.markedCommand();
+        if (Routes.coverEverything(command)) {
+            check(command, socket, remote);
+        } else if (command != null && !CallStack.includes(COVERED)) {
+            DirectCalls.reportConnection(remote);
+        }
     }
 
-    /** Reports the request of a client on Netty that the hook does not route. Its connection may be from a pool. */
-    static void onNettyRequest(Object pipeline, Object request) {
-        if (Scopes.loggedCommand() == null) {
+    public static void write(Object socket) throws ConnectException {
+        String refusal = REFUSED.get(socket);
+        if (refusal != null) {
+            throw new ConnectException(refusal);
+        }
+        Command command = Refusals.command();
+        InetSocketAddress remote = command == null ? null : OUTGOING.get(socket);
+        if (remote != null) {
+            check(command, socket, remote);
+        }
+    }
+
+    public static boolean refusesConnect(Object channel, Object address) {
+        try {
+            connect(channel, address);
+            return false;
+        } catch (ConnectException refusal) {
+            return true;
+        }
+    }
+
+    public static boolean refusesWrite(Object channel) {
+        try {
+            write(channel);
+            return false;
+        } catch (ConnectException refusal) {
+            return true;
+        }
+    }
+
+    /** Ends a refused operation of an asynchronous channel. It has a future only if it has no handler. */
+    public static Future<?> fail(Object channel, Object attachment, CompletionHandler<?, Object> handler) {
+        ConnectException refusal = new ConnectException(REFUSED.get(channel));
+        if (handler == null) {
+            return CompletableFuture.failedFuture(refusal);
+        }
+        handler.failed(refusal, attachment);
+        return null;
+    }
+
+    private static void check(Command command, Object socket, InetSocketAddress remote) throws ConnectException {
+        if (Refusals.allows(command, remote.getHostString(), remote.getPort()) || isUsedByCoveredClient()) {
             return;
         }
-        BestEffort.run(() -> {
-            Object host = BestEffort.call(BestEffort.call(request, "headers"), "get", "Host");
-            Url url = host == null ? null : Url.parse((hasTls(pipeline) ? "https://" : "http://") + host);
-            if (url != null && !COVERED_ON_NETTY.contains(url.host(), url.port())) {
-                String target = (String) BestEffort.call(request, "uri");
-                Routing.reportIfDirect(Routing.caller(), Url.of(url.scheme(), url.host(), url.port(), target));
-            }
-        });
-    }
-
-    /** A stream of HTTP/2 is a channel whose parent is the connection. */
-    private static boolean hasTls(Object pipeline) {
-        Object parent = BestEffort.get(pipeline, "channel", "parent");
-        Map<?, ?> handlers =
-                (Map<?, ?>) BestEffort.call(parent == null ? pipeline : BestEffort.call(parent, "pipeline"), "toMap");
-        return handlers.values().stream().anyMatch(TLS_HANDLER::matches);
-    }
-
-    private static void report(InetSocketAddress remote) {
-        Command command = Routing.caller();
-        if (command != null) {
-            DirectCalls.report(command, "tcp", remote.getHostString(), remote.getPort());
+        try {
+            Refusals.check(remote.getHostString(), remote.getPort());
+        } catch (ConnectException refusal) {
+            REFUSED.put(socket, refusal.getMessage());
+            throw refusal;
         }
+    }
+
+    /** Only the nearest library counts, as a database driver may run in a callback of an HTTP client or of Netty. */
+    private static boolean isUsedByCoveredClient() {
+        String nearest = CallStack.nearestExcept(STREAMS);
+        for (String client : CLIENTS) {
+            if (nearest.contains(client)) {
+                return CallStack.includes(
+                        COVERED.stream().filter(name -> name.startsWith(client)).toList());
+            }
+        }
+        return false;
     }
 }

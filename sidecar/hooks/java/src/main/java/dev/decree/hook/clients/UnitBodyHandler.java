@@ -1,29 +1,35 @@
 package dev.decree.hook.clients;
 
+import dev.decree.hook.support.BestEffort;
 import dev.decree.hook.support.Reflect;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
 
-/** A {@code BodyHandler} of the JDK's client that puts a {@link UnitSubscriber} before the subscriber of a stream. */
+/**
+ * A {@code BodyHandler} of the JDK's client that puts a {@link UnitSubscriber} before the subscriber of a stream. It
+ * also keeps a response with a {@link CallError} from the application's handler.
+ */
 final class UnitBodyHandler implements InvocationHandler {
     private final Object handler;
+    private final boolean raisesErrors;
+    private volatile Throwable callError;
     private volatile UnitSubscriber subscriber;
     /** The subscriber's body, which the client asks for once, on some thread. */
     private final CompletableFuture<CompletionStage<?>> body = new CompletableFuture<>();
 
-    private UnitBodyHandler(Object handler) {
+    private UnitBodyHandler(Object handler, boolean raisesErrors) {
         this.handler = handler;
+        this.raisesErrors = raisesErrors;
     }
 
-    static Object wrap(Object handler) {
-        return Reflect.proxy(handler, new UnitBodyHandler(handler));
+    static Object wrap(Object handler, boolean raisesErrors) {
+        return Reflect.proxy(handler, new UnitBodyHandler(handler, raisesErrors));
     }
 
     /**
@@ -35,36 +41,58 @@ final class UnitBodyHandler implements InvocationHandler {
                 || !(Proxy.getInvocationHandler(handler) instanceof UnitBodyHandler units)) {
             return result;
         }
-        return result.exceptionallyCompose(error -> units.isStreaming() ? units.outcome(error) : result);
+        CompletableFuture<Object> body =
+                result.exceptionallyCompose(error -> units.isStreaming() ? units.outcome(error) : result);
+        return units.raisesErrors
+                ? body.thenCompose(
+                        value -> units.callError == null ? body : CompletableFuture.failedFuture(units.callError))
+                : body;
     }
 
     @Override
     @SuppressWarnings("unchecked")
     public Object invoke(Object proxy, Method method, Object[] arguments) throws Exception {
+        boolean isResponse = raisesErrors && method.getName().equals("apply");
+        CallError error = isResponse ? CallError.of(JdkRouting.headerOf(arguments[0], CallError.HEADER)) : null;
+        if (error != null) {
+            return discard(arguments[0], error);
+        }
         Object result = Reflect.forward(handler, method, arguments);
-        Units units = result instanceof Flow.Subscriber ? unitsOf(arguments[0]) : null;
+        Units units =
+                result instanceof Flow.Subscriber ? Units.of(JdkRouting.headerOf(arguments[0], Units.HEADER)) : null;
         if (units == null) {
             return result;
         }
         UnitSubscriber splitter = new UnitSubscriber((Flow.Subscriber<List<ByteBuffer>>) result, units);
         subscriber = splitter;
+        Object quiet = JdkRouting.headerOf(arguments[0], QuietStreams.HEADER);
         return Reflect.proxy(result, (self, called, values) -> {
             if (called.getDeclaringClass() == Flow.Subscriber.class) {
                 return Reflect.forward(splitter, called, values);
             }
             return called.getName().equals("getBody")
-                    ? getBody(result, called)
+                    ? getBody(result, called, quiet)
                     : Reflect.forward(result, called, values);
         });
+    }
+
+    private Object discard(Object responseInfo, CallError error) {
+        callError = error.toException(message ->
+                BestEffort.create(BestEffort.load(responseInfo, "java.net.http.", "HttpTimeoutException"), message));
+        return BestEffort.callStatic(
+                BestEffort.load(responseInfo, "java.net.http.", "HttpResponse$BodySubscribers"), "discarding");
     }
 
     private boolean isStreaming() {
         return subscriber != null && subscriber.isSubscribed();
     }
 
-    private Object getBody(Object downstream, Method method) throws Exception {
+    private Object getBody(Object downstream, Method method, Object quiet) throws Exception {
         try {
             CompletionStage<?> stage = (CompletionStage<?>) Reflect.forward(downstream, method, null);
+            if (quiet != null) {
+                stage = stage.whenComplete((value, failure) -> QuietStreams.noteBody(value, quiet));
+            }
             body.complete(stage);
             return stage;
         } catch (RuntimeException error) {
@@ -87,10 +115,5 @@ final class UnitBodyHandler implements InvocationHandler {
             subscriber.finished().whenComplete((ignored, failure) -> outcome.completeExceptionally(error));
             return outcome;
         });
-    }
-
-    private static Units unitsOf(Object responseInfo) {
-        Object header = Reflect.call(Reflect.call(responseInfo, "headers"), "firstValue", Units.HEADER);
-        return Units.of(((Optional<?>) header).orElse(null));
     }
 }

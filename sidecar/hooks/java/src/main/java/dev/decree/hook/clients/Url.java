@@ -29,6 +29,11 @@ record Url(String scheme, String host, int port, String target) {
                 parts.group(4));
     }
 
+    /** Also accepts a WebSocket's URL, as that begins with an HTTP request. */
+    static Url parseWithWebSocket(String text) {
+        return parse(text.regionMatches(true, 0, "ws", 0, 2) ? "http" + text.substring(2) : text);
+    }
+
     /**
      * Returns null unless the scheme is HTTP's.
      *

@@ -20,8 +20,11 @@ import dev.decree.hook.support.WeakIdentityMap;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.UncheckedIOException;
+import java.net.ConnectException;
 import java.net.HttpURLConnection;
 import java.net.Proxy;
+import java.net.ProxySelector;
+import java.net.URI;
 import java.net.URL;
 import java.net.URLConnection;
 import java.util.List;
@@ -69,14 +72,30 @@ public final class UrlConnections {
     /** Takes a connection that has not connected yet. Returns it, or one to the sidecar. */
     public static URLConnection route(URLConnection connection, Proxy proxy) {
         URL original = connection.getURL();
-        URLConnection routed =
-                Routing.tryRoute(Routing.caller(), urlOf(original), detour -> reroute(original, proxy, detour));
+        if (ORIGINALS.get(original) != null) {
+            return connection;
+        }
+        URLConnection routed = Routing.tryRoute(Sender.current(), urlOf(original), detour -> {
+            HttpURLConnection sidecar = openSidecar(original, proxy, detour);
+            // The first such object in a process sets up TLS, which must not draw from the command.
+            Scopes.suspend();
+            try {
+                return new RoutedConnection(original, proxy, detour.sender(), sidecar);
+            } finally {
+                Scopes.exit();
+            }
+        });
         return routed == null ? connection : routed;
+    }
+
+    /** Returns a connection to the sidecar for a redirect's target, or null if that stays direct. */
+    static HttpURLConnection routeRedirect(Sender sender, URL target, Proxy proxy) throws ConnectException {
+        return Routing.route(sender, urlOf(target), true, detour -> openSidecar(target, proxy, detour));
     }
 
     // JDK 20 deprecates the constructor, but `URI` rejects some characters that the application's URL may have.
     @SuppressWarnings("deprecation")
-    private static URLConnection reroute(URL original, Proxy proxy, Detour detour) {
+    private static HttpURLConnection openSidecar(URL original, Proxy proxy, Detour detour) {
         HttpURLConnection connection;
         try {
             URL url = new URL(detour.sidecar().toString());
@@ -85,14 +104,14 @@ public final class UrlConnections {
         } catch (IOException error) {
             throw new UncheckedIOException(error);
         }
-        detour.addHeaders(connection::setRequestProperty);
-        // The first such object in a process sets up TLS, which must not draw from the command.
-        Scopes.suspend();
-        try {
-            return new RoutedConnection(original, proxy, connection);
-        } finally {
-            Scopes.exit();
-        }
+        detour.through(() -> proxyOf(detour.original(), proxy)).addHeaders(connection::setRequestProperty);
+        return connection;
+    }
+
+    private static String proxyOf(Url url, Proxy named) {
+        Proxy proxy =
+                named == null ? Proxies.select(ProxySelector.getDefault(), URI.create(url.origin() + "/")) : named;
+        return Proxies.describe(proxy, null);
     }
 
     public static URL restoreUrl(URL url) {
@@ -114,9 +133,9 @@ public final class UrlConnections {
     }
 
     /** Runs for each request, also after a redirect and on a connection from the pool. */
-    public static void connect(Object connection) {
+    public static void connect(Object connection) throws ConnectException {
         Sockets.cover("sun.net.www.protocol.http");
-        Routing.reportIfDirect(Routing.caller(), urlOf(((URLConnection) connection).getURL()));
+        Routing.sendDirectly(Sender.current(), urlOf(((URLConnection) connection).getURL()));
     }
 
     /** Returns the stream that the connection keeps for the response's body. */
@@ -131,6 +150,7 @@ public final class UrlConnections {
             ACCEPTING.put(connection, true);
             return body;
         }
+        QuietStreams.noteOpened(((URLConnection) connection).getHeaderField(QuietStreams.HEADER));
         return new UnitInputStream(body, units);
     }
 

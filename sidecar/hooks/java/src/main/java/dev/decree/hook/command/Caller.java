@@ -51,6 +51,12 @@ public record Caller(String name, Role role) {
                 Scopes.has(Capability.GROOVY_CALLERS) ? Groovy.withoutScriptNumber(name) : name, Role.APPLICATION);
     }
 
+    /** Finds the nearest method outside the JDK and the hook, whatever its role. */
+    public static Caller findOutsideJdk() {
+        return WALKER.walk(
+                frames -> nearest(frames.filter(frame -> !frame.getClassName().startsWith("java."))));
+    }
+
     /** Returns whether the caller gets the real clock and real randomness. */
     public boolean isInfrastructure() {
         return role == Role.INFRASTRUCTURE;

@@ -3,6 +3,7 @@ package dev.decree.hook.command;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.HashMap;
+import java.util.HexFormat;
 import java.util.Map;
 
 /**
@@ -31,6 +32,13 @@ public final class Entropy {
     /** Fills the array with the next bytes of {@code SHAKE256(seed || "caller/" || caller)}. */
     public void draw(String caller, byte[] output) {
         read("caller/".concat(caller), output);
+    }
+
+    /** Returns 16 hexadecimal digits that depend only on the seed. It advances no stream. */
+    public String identity() {
+        byte[] bytes = new byte[Long.BYTES];
+        new Shake256(wholeSeed(), "identity".getBytes(StandardCharsets.UTF_8)).squeeze(bytes);
+        return HexFormat.of().formatHex(bytes);
     }
 
     /** Returns independent entropy, whose seed is the next 32 bytes of {@code SHAKE256(seed || "fork/" || name)}. */

@@ -8,7 +8,7 @@ public final class HookHeader {
     /** The header beside it that lists a command's routes. */
     public static final String ROUTES = "decree-hook-routes";
     /** The generators that the response to the probe lists. */
-    public static final String GENERATORS = "1,2,3,4,5,6,7";
+    public static final String GENERATORS = "1,2,3,4,5,6,7,8";
 
     private static final int TOKEN_LENGTH = 64;
     private static final int MAX_TIME_DIGITS = 15;

@@ -21,8 +21,8 @@ import java.util.List;
  * the task in a queue or submit it again.
  */
 public final class Rejections {
-    private static final String CONCURRENT = "java/util/concurrent/";
-    private static final List<String> QUEUES = List.of(
+    static final String CONCURRENT = "java/util/concurrent/";
+    static final List<String> QUEUES = List.of(
             "ArrayBlockingQueue",
             "LinkedBlockingDeque",
             "LinkedBlockingQueue",

@@ -119,7 +119,10 @@ public final class Requests {
             request.handler = admission.handler();
         }
         Command command = delivery.scope().command();
-        command.describe(BestEffort.attempt(requestLine, ""), routes);
+        command.describe(BestEffort.attempt(requestLine::get, ""), routes);
+        if (conditions != null && !conditions.isTracked()) {
+            command.detach();
+        }
         if (request.handler != null && command.has(Capability.HANDLER_CALLS)) {
             request.handler.prolong(command);
         }

@@ -3,17 +3,21 @@ package dev.decree.hook.support;
 import java.lang.reflect.Constructor;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
-import java.util.function.Supplier;
 
 /**
  * Reflection for features that the application can run without. Unlike with {@link Reflect}, a missing member does not
  * fail the hook. It throws an exception that {@link #attempt} turns into a warning.
  */
 public final class BestEffort {
+    /** Work with a result. A checked exception is for the application, and passes through {@link #attempt}. */
+    public interface Work<T, E extends Exception> {
+        T get() throws E;
+    }
+
     private BestEffort() {}
 
-    /** Returns the result of {@code work}, or {@code fallback} if it throws. */
-    public static <T> T attempt(Supplier<T> work, T fallback) {
+    /** Returns the result of {@code work}, or {@code fallback} if it throws an unchecked exception. */
+    public static <T, E extends Exception> T attempt(Work<T, E> work, T fallback) throws E {
         try {
             return work.get();
         } catch (UnsupportedOperationException error) {
@@ -77,6 +81,32 @@ public final class BestEffort {
             }
         }
         throw missing(type, "matching constructor");
+    }
+
+    /**
+     * Loads a class of the library that {@code anchor} belongs to, also from a shaded copy.
+     *
+     * @param root the package that both classes are below, such as {@code io.netty.}
+     * @param name the rest of the class's name
+     */
+    public static Class<?> load(Object anchor, String root, String name) {
+        Class<?> type = anchor.getClass();
+        String prefix = type.getName().substring(0, Math.max(0, type.getName().lastIndexOf(root)));
+        try {
+            return Class.forName(prefix + root + name, true, type.getClassLoader());
+        } catch (ClassNotFoundException error) {
+            throw missing(type, "neighbor " + name);
+        }
+    }
+
+    /** Calls the first public static method of this name that accepts the arguments. */
+    public static Object callStatic(Class<?> type, String name, Object... arguments) {
+        for (Method method : type.getMethods()) {
+            if (method.getName().equals(name) && Reflect.accepts(method.getParameterTypes(), arguments)) {
+                return Reflect.invoke(method, null, arguments);
+            }
+        }
+        throw missing(type, "method " + name);
     }
 
     /** Returns whether the target has a field, which may be private or inherited. */

@@ -51,6 +51,22 @@ public final class CallStack {
         return StackWalker.getInstance().walk(frames -> frames.anyMatch(frame -> matches(frame.getClassName(), names)));
     }
 
+    /** Does the same for names of the form {@code CLASS.METHOD}, or parts of those. */
+    public static boolean includesMethod(Collection<String> names) {
+        return StackWalker.getInstance()
+                .walk(frames ->
+                        frames.anyMatch(frame -> matches(frame.getClassName() + "." + frame.getMethodName(), names)));
+    }
+
+    /** Returns the name of the nearest class on the stack that has none of these names or packages, or "". */
+    public static String nearestExcept(Collection<String> names) {
+        return StackWalker.getInstance()
+                .walk(frames -> frames.map(StackWalker.StackFrame::getClassName)
+                        .filter(name -> !matches(name, names))
+                        .findFirst())
+                .orElse("");
+    }
+
     private static boolean matches(String className, Collection<String> names) {
         for (String name : names) {
             if (className.contains(name)) {

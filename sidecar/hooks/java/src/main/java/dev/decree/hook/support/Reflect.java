@@ -139,6 +139,9 @@ public final class Reflect {
         if (type == int.class) {
             return Integer.class;
         }
+        if (type == long.class) {
+            return Long.class;
+        }
         return type == boolean.class ? Boolean.class : type;
     }
 

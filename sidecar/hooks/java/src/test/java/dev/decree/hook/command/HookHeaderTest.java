@@ -60,7 +60,7 @@ class HookHeaderTest {
             strings = {
                 "",
                 "probe p q",
-                "8 1 1 E",
+                "9 1 1 E",
                 ", 1 1 E",
                 "4 -1 1 E",
                 "4  1 E",

@@ -4,14 +4,17 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.decree.trials.support.FakeServer;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.RecordingContract;
 import dev.decree.trials.support.Replica;
 import dev.decree.trials.support.Replicas;
 import dev.decree.trials.support.RoutingContract;
 import dev.decree.trials.support.Scenario;
 import java.io.IOException;
+import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.util.List;
 import org.apache.hc.client5.http.async.methods.SimpleRequestBuilder;
+import org.apache.hc.client5.http.config.RequestConfig;
 import org.apache.hc.client5.http.impl.async.CloseableHttpAsyncClient;
 import org.apache.hc.client5.http.impl.async.HttpAsyncClients;
 import org.apache.hc.client5.http.impl.classic.BasicHttpClientResponseHandler;
@@ -25,6 +28,7 @@ import org.apache.hc.core5.http.HttpRequest;
 import org.apache.hc.core5.http.HttpResponse;
 import org.apache.hc.core5.http.io.support.ClassicRequestBuilder;
 import org.apache.hc.core5.http.protocol.HttpContext;
+import org.apache.hc.core5.util.Timeout;
 import org.apache.http.client.methods.HttpPost;
 import org.apache.http.entity.StringEntity;
 import org.apache.http.impl.client.BasicResponseHandler;
@@ -42,19 +46,23 @@ class ApacheRoutingTest {
 
         @Override
         public URI getLocationURI(HttpRequest request, HttpResponse response, HttpContext context) {
-            return URI.create(response.getFirstHeader("location").getValue());
+            URI base = URI.create(request.getScheme() + "://" + request.getAuthority() + "/");
+            return base.resolve(response.getFirstHeader("location").getValue());
         }
     };
 
     @Nested
-    class Version4 extends RoutingContract {
+    class Version4 extends RecordingContract {
         Version4() {
-            super(Version4::post, false);
+            super(Version4::post, false, "head=N, pause=N", SocketTimeoutException.class);
         }
 
         static String post() throws IOException {
             HttpPost request = new HttpPost(url());
             request.setEntity(new StringEntity(QUESTION));
+            request.setConfig(org.apache.http.client.config.RequestConfig.custom()
+                    .setSocketTimeout((int) timeout().toMillis())
+                    .build());
             HEADERS.forEach(request::setHeader);
             var proxy = proxy() == null ? null : new org.apache.http.HttpHost("127.0.0.1", proxy().getPort());
             var context = org.apache.http.client.protocol.HttpClientContext.create();
@@ -66,15 +74,20 @@ class ApacheRoutingTest {
     }
 
     @Nested
-    class Classic extends RoutingContract {
+    class Classic extends RecordingContract {
         Classic() {
-            super(Classic::post, false);
+            super(Classic::post, false, "head=N, pause=N", SocketTimeoutException.class);
+        }
+
+        @Override
+        protected boolean keepsHeadersInARedirect() {
+            return false;
         }
 
         static String post() throws IOException {
             ClassicRequestBuilder request = ClassicRequestBuilder.post(url()).setEntity(QUESTION);
             HEADERS.forEach(request::setHeader);
-            HttpClientContext context = HttpClientContext.create();
+            HttpClientContext context = newContext();
             try (CloseableHttpClient client = HttpClients.custom()
                     .setProxy(proxyHost())
                     .setRedirectStrategy(REDIRECTS)
@@ -86,9 +99,9 @@ class ApacheRoutingTest {
     }
 
     @Nested
-    class Asynchronous extends RoutingContract {
+    class Asynchronous extends RecordingContract {
         Asynchronous() {
-            super(Asynchronous::post, false);
+            super(Asynchronous::post, false, "head=N, pause=N", SocketTimeoutException.class);
         }
 
         @Test
@@ -107,10 +120,15 @@ class ApacheRoutingTest {
             }
         }
 
+        @Override
+        protected boolean keepsHeadersInARedirect() {
+            return false;
+        }
+
         static String post() throws Exception {
             SimpleRequestBuilder request = SimpleRequestBuilder.post(url()).setBody(QUESTION, ContentType.TEXT_PLAIN);
             HEADERS.forEach(request::setHeader);
-            HttpClientContext context = HttpClientContext.create();
+            HttpClientContext context = newContext();
             try (CloseableHttpAsyncClient client = HttpAsyncClients.custom()
                     .setProxy(proxyHost())
                     .setRedirectStrategy(REDIRECTS)
@@ -123,6 +141,14 @@ class ApacheRoutingTest {
         }
     }
 
+    private static HttpClientContext newContext() {
+        HttpClientContext context = HttpClientContext.create();
+        context.setRequestConfig(RequestConfig.custom()
+                .setResponseTimeout(Timeout.of(RecordingContract.timeout()))
+                .build());
+        return context;
+    }
+
     private static HttpHost proxyHost() {
         return RoutingContract.proxy() == null
                 ? null
@@ -131,6 +157,7 @@ class ApacheRoutingTest {
 
     /** Apache's responses have no URL. */
     private static String describe(List<URI> redirects, String body) {
-        return (redirects == null || redirects.isEmpty() ? RoutingContract.url() : redirects.get(0)) + " " + body;
+        return (redirects == null || redirects.isEmpty() ? RoutingContract.url() : redirects.get(redirects.size() - 1))
+                + " " + body;
     }
 }

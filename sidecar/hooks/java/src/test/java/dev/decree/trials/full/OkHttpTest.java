@@ -8,6 +8,7 @@ import dev.decree.trials.support.ClientContract;
 import dev.decree.trials.support.FakeServer;
 import dev.decree.trials.support.Jvm;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.RecordingContract;
 import dev.decree.trials.support.Replica;
 import dev.decree.trials.support.Replicas;
 import dev.decree.trials.support.RoutingContract;
@@ -16,6 +17,7 @@ import dev.decree.trials.support.StreamContract;
 import dev.decree.trials.support.Upstream;
 import java.io.IOException;
 import java.net.Proxy;
+import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -27,7 +29,8 @@ import okhttp3.Request;
 import okhttp3.RequestBody;
 import okhttp3.Response;
 import org.junit.jupiter.api.Nested;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 class OkHttpTest {
     private static final OkHttpClient CLIENT =
@@ -72,14 +75,19 @@ class OkHttpTest {
     }
 
     @Nested
-    class Routing extends RoutingContract {
+    class Routing extends RecordingContract {
         Routing() {
-            super(Routing::post, true);
+            super(
+                    Routing::post,
+                    true,
+                    "head=N, pause=N, total=" + Jvm.PATIENCE.toMillis(),
+                    SocketTimeoutException.class);
         }
 
         static String post() throws IOException {
             OkHttpClient.Builder client =
                     CLIENT.newBuilder().addNetworkInterceptor(chain -> chain.proceed(chain.request()));
+            client.readTimeout(timeout()).callTimeout(Jvm.PATIENCE);
             if (proxy() != null) {
                 client.proxy(new Proxy(Proxy.Type.HTTP, proxy()));
             }
@@ -109,16 +117,17 @@ class OkHttpTest {
         }
     }
 
-    @Test
-    void whatAnExporterEnqueuesIsNeitherRoutedNorReported() throws Exception {
+    @ParameterizedTest
+    @CsvSource({"7, llm=ORIGIN", "8, llm=http://model.invalid"})
+    void whatAnExporterEnqueuesIsNeitherRoutedNorReported(int generator, String route) throws Exception {
         Replica replica = Replicas.withRoomForReports();
         Scenario export = () -> Exporter.export(() -> Enqueued.send(RoutingContract.url()));
         try (FakeServer sidecar = FakeServer.responding("recorded");
                 FakeServer collector = FakeServer.responding("direct")) {
             String origin = "http://" + collector.address();
-            String result = replica.body(replica.send(replica.request(export.path(), Replica.header(1, 1))
+            String result = replica.body(replica.send(replica.request(export.path(), Replica.header(generator, 1, 1))
                     .header("url", origin + "/v1/traces")
-                    .header("decree-hook-routes", sidecar.address() + " llm=" + origin)));
+                    .header("decree-hook-routes", sidecar.address() + " " + route.replace("ORIGIN", origin))));
             assertEquals("direct", result.split(" ")[0]);
             assertNull(replica.directCall("127.0.0.1", collector.port()));
         }

@@ -8,9 +8,10 @@ import dev.decree.trials.support.Gates;
 import dev.decree.trials.support.HandlerContract;
 import dev.decree.trials.support.Jvm;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.RecordingContract;
 import dev.decree.trials.support.Replica;
-import dev.decree.trials.support.RoutingContract;
 import dev.decree.trials.support.Upstream;
+import io.netty.handler.timeout.ReadTimeoutException;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.time.Duration;
@@ -75,9 +76,9 @@ class ReactorNettyTest {
     }
 
     @Nested
-    class Routing extends RoutingContract {
+    class Routing extends RecordingContract {
         Routing() {
-            super(Routing::post, false);
+            super(Routing::post, false, "head=N, pause=N", ReadTimeoutException.class);
         }
 
         @Override
@@ -87,8 +88,10 @@ class ReactorNettyTest {
 
         static String post() {
             InetSocketAddress proxy = proxy();
-            HttpClient client =
-                    HttpClient.create().followRedirect(true).headers(headers -> HEADERS.forEach(headers::set));
+            HttpClient client = HttpClient.create()
+                    .followRedirect(true)
+                    .responseTimeout(timeout())
+                    .headers(headers -> HEADERS.forEach(headers::set));
             if (proxy != null) {
                 client = client.proxy(
                         options -> options.type(ProxyProvider.Proxy.HTTP).socketAddress(proxy));

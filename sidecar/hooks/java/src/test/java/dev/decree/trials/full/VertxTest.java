@@ -8,9 +8,9 @@ import dev.decree.trials.support.FakeServer;
 import dev.decree.trials.support.Gates;
 import dev.decree.trials.support.HandlerContract;
 import dev.decree.trials.support.Programs;
+import dev.decree.trials.support.RecordingContract;
 import dev.decree.trials.support.Replica;
 import dev.decree.trials.support.Replicas;
-import dev.decree.trials.support.RoutingContract;
 import dev.decree.trials.support.Scenario;
 import dev.decree.trials.support.Upstream;
 import io.vertx.core.Future;
@@ -27,6 +27,7 @@ import io.vertx.core.http.PoolOptions;
 import io.vertx.core.http.RequestOptions;
 import io.vertx.core.net.ProxyOptions;
 import java.util.List;
+import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 
@@ -64,9 +65,9 @@ class VertxTest {
     }
 
     @Nested
-    class Routing extends RoutingContract {
+    class Routing extends RecordingContract {
         Routing() {
-            super(Routing::post, false);
+            super(Routing::post, false, "head=N", TimeoutException.class);
         }
 
         static String post() throws Exception {
@@ -77,6 +78,7 @@ class VertxTest {
             RequestOptions options = new RequestOptions()
                     .setMethod(HttpMethod.POST)
                     .setAbsoluteURI(url())
+                    .setIdleTimeout(timeout().toMillis())
                     .setFollowRedirects(true);
             HEADERS.forEach(options::putHeader);
             HttpClient client = Shared.VERTX.createHttpClient(settings);

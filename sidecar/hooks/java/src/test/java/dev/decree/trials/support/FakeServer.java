@@ -73,7 +73,8 @@ public final class FakeServer implements AutoCloseable {
         listener.close();
     }
 
-    private static ServerSocket listen() throws IOException {
+    /** Returns a listener on a port that no other test has used. */
+    public static ServerSocket listen() throws IOException {
         while (true) {
             ServerSocket socket = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
             if (USED_PORTS.add(socket.getLocalPort())) {

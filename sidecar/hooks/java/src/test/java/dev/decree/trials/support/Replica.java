@@ -29,7 +29,7 @@ public final class Replica implements AutoCloseable {
 
     static final String PORT_PREFIX = "listening on ";
 
-    private static final int NEWEST_GENERATOR = 7;
+    private static final int NEWEST_GENERATOR = 8;
 
     private final HttpClient client =
             HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
@@ -195,6 +195,12 @@ public final class Replica implements AutoCloseable {
         return Files.readString(directory.resolve("handlers"));
     }
 
+    /** Returns whether the hook has recorded that it refused the command at this position. */
+    public boolean isBlocked(long position) throws IOException {
+        return Files.readString(directory.resolve("blocked"))
+                .startsWith(position + "\n", (int) (24 * (position % 4096)));
+    }
+
     /** Returns the standard output and standard error so far. */
     public String output() throws IOException {
         return Files.readString(directory.resolve("output"));
@@ -208,6 +214,7 @@ public final class Replica implements AutoCloseable {
     private Path installHook() throws IOException {
         Files.writeString(directory.resolve("token"), TOKEN);
         Files.writeString(directory.resolve("handlers"), "");
+        Files.writeString(directory.resolve("blocked"), "");
         Files.createDirectory(directory.resolve("status"));
         Path jar = Files.createDirectory(directory.resolve("java")).resolve("decree-hook.jar");
         try (InputStream manifest = Files.newInputStream(Jvm.HOOK_CLASSES.resolve("META-INF/MANIFEST.MF"))) {

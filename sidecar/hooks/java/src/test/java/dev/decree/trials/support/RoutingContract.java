@@ -20,7 +20,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /**
- * How the hook routes and reports the calls of every HTTP client.
+ * How the hook routes and reports the calls of every HTTP client under generator 7.
  *
  * <p>The scenario posts {@link #QUESTION} to {@link #url}, with {@link #HEADERS} and through {@link #proxy}. It follows
  * redirects, and returns the response's URL, a space and its body.
@@ -30,11 +30,11 @@ public abstract class RoutingContract {
     public static final Map<String, String> HEADERS =
             Map.of("Authorization", "Bearer key", "Proxy-Authorization", "Basic cHJveHk=");
 
-    private final Scenario post;
-    private final boolean readsUnits;
-    private Replica replica;
-    private FakeServer sidecar;
-    private FakeServer service;
+    final Scenario post;
+    final boolean readsUnits;
+    Replica replica;
+    FakeServer sidecar;
+    FakeServer service;
 
     protected RoutingContract(Scenario post, boolean readsUnits) {
         this.post = post;
@@ -71,7 +71,7 @@ public abstract class RoutingContract {
     void aMatchingCallGoesToTheSidecarAndKeepsItsUrl(String origin) throws Exception {
         String url = origin + "/v1/a%2Fb/chat?q=x%20y";
         String routes = "all=" + origin + " llm=" + origin + "/v1";
-        assertEquals(url + " recorded", send(call(header(9, LOG_TIME), routes, url)));
+        assertEquals(url + " recorded", send(call(header(7, 9, LOG_TIME), routes, url)));
 
         Request request = sidecar.take();
         assertEquals("POST /v1/upstreams/llm/a%2Fb/chat?q=x%20y HTTP/1.1", request.line());
@@ -92,7 +92,7 @@ public abstract class RoutingContract {
     void aProxyGetsNoCallForTheSidecar(String base) throws Exception {
         String url = base.replace("SIDECAR", sidecar.address()) + "/chat";
         String routes = "llm=http://model.invalid/v1 llm=https://model.invalid/v1";
-        assertEquals(url + " recorded", send(throughProxy(call(header(9, LOG_TIME), routes, url))));
+        assertEquals(url + " recorded", send(throughProxy(call(header(7, 9, LOG_TIME), routes, url))));
         Request request = sidecar.take();
         assertEquals("POST /v1/upstreams/llm/chat HTTP/1.1", request.line());
         assertEquals("9", request.headers().get("decree-command"));
@@ -104,7 +104,7 @@ public abstract class RoutingContract {
         String url = "http://localhost:" + service.port() + "/v10?key=secret";
         assertEquals(
                 url + " direct",
-                send(call(header(9, LOG_TIME), "llm=http://localhost:" + service.port() + "/v1", url)));
+                send(call(header(7, 9, LOG_TIME), "llm=http://localhost:" + service.port() + "/v1", url)));
         assertEquals(List.of(), hookHeaders(service.take()));
         assertEquals(report("http localhost " + service.port()), replica.directCall("localhost", service.port()));
         assertNull(replica.directCall("127.0.0.1", service.port()));
@@ -143,7 +143,7 @@ public abstract class RoutingContract {
         sidecar = FakeServer.responding(303, "location: " + location + "\r\n", "");
         assertEquals(
                 location + " direct",
-                send(call(header(9, LOG_TIME), "llm=http://model.invalid", "http://model.invalid/chat")));
+                send(call(header(7, 9, LOG_TIME), "llm=http://model.invalid", "http://model.invalid/chat")));
         Request request = service.take();
         assertEquals(service.address(), request.headers().get("host"));
         assertEquals(List.of(), hookHeaders(request));
@@ -161,32 +161,32 @@ public abstract class RoutingContract {
         String location = "http://files.invalid:" + service.port() + "/file";
         sidecar.close();
         sidecar = FakeServer.responding(303, "location: " + location + "\r\n", "");
-        send(throughProxy(call(header(9, LOG_TIME), "llm=http://model.invalid", "http://model.invalid/chat")));
+        send(throughProxy(call(header(7, 9, LOG_TIME), "llm=http://model.invalid", "http://model.invalid/chat")));
         assertEquals("GET " + location + " HTTP/1.1", service.take().line());
         assertEquals(
                 report("http files.invalid " + service.port()), replica.directCall("files.invalid", service.port()));
         assertNull(replica.directCall("127.0.0.1", service.port()));
     }
 
-    private HttpRequest.Builder call(String header, String routes, String url) throws Exception {
+    HttpRequest.Builder call(String header, String routes, String url) throws Exception {
         HttpRequest.Builder request =
                 replica.request(post.path() + "?key=secret", header).header("url", url);
         return routes.isEmpty() ? request : request.header("decree-hook-routes", sidecar.address() + " " + routes);
     }
 
-    private HttpRequest.Builder throughProxy(HttpRequest.Builder request) {
+    HttpRequest.Builder throughProxy(HttpRequest.Builder request) {
         return request.header("proxy", String.valueOf(service.port()));
     }
 
-    private String send(HttpRequest.Builder request) throws Exception {
+    String send(HttpRequest.Builder request) throws Exception {
         return replica.body(replica.send(request.POST(HttpRequest.BodyPublishers.noBody())));
     }
 
-    private String report(String address) throws Exception {
+    String report(String address) throws Exception {
         return address + " POST " + post.path() + "\n";
     }
 
-    private static List<String> hookHeaders(Request request) {
+    static List<String> hookHeaders(Request request) {
         return request.headers().keySet().stream()
                 .filter(name -> name.startsWith("decree"))
                 .toList();

@@ -4,11 +4,9 @@ import com.sun.net.httpserver.Filter;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
-import java.io.InputStream;
 import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.io.UncheckedIOException;
-import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 import java.util.Random;
@@ -83,10 +81,7 @@ public final class ScenarioServer {
         server.createContext("/call", exchange -> {
             respond(exchange, 200, "");
             Gates.pass(path(exchange));
-            try (InputStream body = URI.create(Upstream.URL).toURL().openStream()) {
-                String mark = new String(body.readAllBytes(), StandardCharsets.UTF_8);
-                Gates.opening(path(exchange) + "-result").complete(Upstream.withValues(mark));
-            }
+            Gates.opening(path(exchange) + "-result").complete(Upstream.withValues(Upstream.call()));
         });
         server.createContext("/filter", exchange -> respond(exchange, 200, ""))
                 .getFilters()

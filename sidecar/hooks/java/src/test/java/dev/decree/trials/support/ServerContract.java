@@ -59,7 +59,7 @@ public abstract class ServerContract {
     void theProbeListsTheGenerators() throws Exception {
         HttpResponse<String> response = replica.probe();
         assertEquals(204, response.statusCode());
-        assertEquals(List.of("1,2,3,4,5,6,7"), response.headers().allValues("decree-hook"));
+        assertEquals(List.of("1,2,3,4,5,6,7,8"), response.headers().allValues("decree-hook"));
         assertEquals("", replica.status());
     }
 

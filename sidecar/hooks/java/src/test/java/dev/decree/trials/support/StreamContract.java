@@ -65,6 +65,16 @@ public abstract class StreamContract {
                 receive((request, output) -> FakeServer.write(output, response)));
     }
 
+    @ParameterizedTest
+    @ValueSource(ints = {1, 1000})
+    void eachReadIsOneFrameOfAtLeastSixteenBytes(int chunkSize) throws Exception {
+        List<String> frames = List.of("\0\0\1\4" + "a\n".repeat(128), "\0\0\0\1" + "b".repeat(12), "\0\0");
+        String response = head("frames") + chunks(String.join("", frames), chunkSize) + "0\r\n\r\n";
+        assertEquals(
+                List.of(frames.get(0), frames.get(1), frames.get(2), "end").toString(),
+                receive((request, output) -> FakeServer.write(output, response)));
+    }
+
     /** A replay sends everything at once, so the connection breaks before the application has read anything. */
     @Test
     void theErrorOfABrokenStreamFollowsItsLastByte() throws Exception {

@@ -3,7 +3,9 @@ package dev.decree.trials.support;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
+import java.io.InputStream;
 import java.io.UncheckedIOException;
+import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
 
@@ -25,6 +27,15 @@ public final class Upstream {
     /** Returns the address of this JVM's server. */
     static String address() {
         return ORIGIN.substring("http://".length());
+    }
+
+    /** Calls {@link #URL}, and returns the mark that the call had. */
+    public static String call() {
+        try (InputStream body = URI.create(URL).toURL().openStream()) {
+            return new String(body.readAllBytes(), StandardCharsets.UTF_8);
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
     }
 
     /** Returns a response's body, followed by the values that the calling code sees. */

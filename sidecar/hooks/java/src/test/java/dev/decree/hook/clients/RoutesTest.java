@@ -7,7 +7,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
-class DetourTest {
+class RoutesTest {
     private static final String ROUTES = "127.0.0.1:7070 files=https://a.test/v1/files llm=https://a.test/v1"
             + " six=http://[::1]:81 sign=http://b.test/a=b";
 
@@ -22,10 +22,10 @@ class DetourTest {
         "http://b.test/a=b/c, sign/c, http://b.test"
     })
     void theLongestPrefixWins(String url, String target, String origin) {
-        Detour detour = Detour.find(ROUTES, Url.parse(url), "1");
         assertEquals(
-                "http://127.0.0.1:7070/v1/upstreams/" + target, detour.sidecar().toString());
-        assertEquals(origin, detour.original().origin());
+                "http://127.0.0.1:7070/v1/upstreams/" + target,
+                new Routes(ROUTES).byPrefix(Url.parse(url)).toString());
+        assertEquals(origin, Url.parse(url).origin());
     }
 
     @ParameterizedTest
@@ -41,6 +41,24 @@ class DetourTest {
                 "https://other.test?@a.test/v1"
             })
     void anotherSchemeHostPortOrSegmentDoesNotMatch(String url) {
-        assertNull(Detour.find(ROUTES, Url.parse(url), "1"));
+        assertNull(new Routes(ROUTES).byPrefix(Url.parse(url)));
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "localhost, 7070, true",
+        "127.1.2.3, 6379, true",
+        "0:0:0:0:0:0:0:1, 6379, true",
+        "::, 6379, true",
+        "0.0.0.0, 9000, false",
+        "127.example.test, 6379, false",
+        "DB.test., 5432, true",
+        "db.test, 5433, false",
+        "fd00:0:0:0:0:0:0:1, 25, true",
+        "fd00::2, 25, false"
+    })
+    void theFirstRuleForAnAddressWins(String host, int port, boolean isDirect) {
+        Routes routes = new Routes(ROUTES + " +127.0.0.1:9000 -localhost:* -db.test:5432 -[fd00::1]:25");
+        assertEquals(isDirect, routes.leavesDirect(host, port));
     }
 }
