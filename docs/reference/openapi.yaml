@@ -546,12 +546,13 @@ components:
         | 422 `void` | The command was committed, but this class does not apply it. |
         | 422 `skipped` | Fix the poison command's cause, then use a new ID. |
         | 429 `over-quota` | The application is [overloaded](../how-to/quotas.md), or a quota or a [concurrency limit](limits.md#concurrency) was reached. This attempt added nothing to the log. |
+        | 500 `call-refused` | The hook [refused the command's connection](../how-to/direct-calls.md#other-protocols), and the application gave no response. The command's earlier changes and calls stand. |
         | 501 `upgrade-not-supported`, `transfer-coding-not-supported` | The request is [unsupported](limits.md#unsupported-requests). |
         | 502 `authorization-failed` | The endpoint or the issuer's keys are unavailable. Nothing was ordered. |
         | 502 `application-broke-off`, 504 `application-late` | The application dropped or did not answer a forwarded request. |
         | 502 `call-limit` | A recorded call exceeded a [limit](../how-to/upstreams.md#what-is-recorded). |
-        | 502 `call-not-recorded` | The command [did not originally make this call](../troubleshooting.md#notdeterministic). |
-        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/upstreams.md#redirects) failed, or a [routed call](../how-to/upstreams.md#keep-the-applications-urls) named another origin. |
+        | 502 `call-not-recorded` | The call [matches no recorded one](../how-to/upstreams.md#how-calls-are-matched), or overlaps an equal one with other credentials. |
+        | 502 `upstream-failed` | The connection, TLS, the credentials for `sigv4` or a [redirect](../how-to/upstreams.md#redirects) failed, or a [`matchUrl`](../how-to/upstreams.md#add-settings-for-a-service) named another origin. |
         | 502 or 503 `enrichment-failed` | An upstream failed. Nothing was ordered. |
         | 503 `unavailable` | This agent or the log is unavailable, or the engine is `ReadOnly` or `ImportPending`. |
         | 503 `circuit-open` | The upstream's breaker rejected the call. |
@@ -559,7 +560,7 @@ components:
         | 504 `not-applied-in-time` | It is committed but not applied here yet, or a barrier timed out. |
         | 504 `not-answered-in-time` | It is committed, but the response buffer is full. |
         | 504 `not-stored-in-time` | Check the sidecar's disk. A repeated increment may count twice. |
-        | 504 `upstream-timeout` | The upstream exceeded its `timeout`. |
+        | 504 `upstream-timeout` | The upstream exceeded its `timeout`, or the client's. |
       type: object
       required: [type, title, status, detail]
       properties:
@@ -784,11 +785,35 @@ components:
       type: object
       required: [requestHash, occurrence]
       properties:
+        request: {$ref: "#/components/schemas/CallRequest"}
         requestHash: {type: string}
         occurrence: {type: integer, description: The number of the command's earlier calls with that hash.}
         started: {$ref: "#/components/schemas/OptionalTime"}
         finished: {$ref: "#/components/schemas/OptionalTime"}
         response: {$ref: "#/components/schemas/StoredResponse"}
+
+    CallRequest:
+      type: object
+      nullable: true
+      description: Null if only a snapshot holds the call, or if a sidecar of 0.7.0 or earlier made it.
+      required: [method, service, path]
+      properties:
+        method: {type: string}
+        service: {type: string, description: "The origin, or `upstream NAME` if the application called the sidecar's URL."}
+        path: {type: string, description: With `*` for each segment that looks like a token.}
+        prompt: {$ref: "#/components/schemas/Prompt"}
+
+    Prompt:
+      description: What a model was asked since its last message. It has the fields of a `Payload`.
+      type: object
+      nullable: true
+      required: [bytes, text, binary, cut]
+      properties:
+        contentType: {type: string, nullable: true}
+        bytes: {type: integer, format: int64}
+        text: {type: string}
+        binary: {type: boolean}
+        cut: {type: boolean}
 
     StoredResponse:
       type: object
@@ -967,7 +992,7 @@ components:
         | `localApiRestricted` | `true` if the sidecar enforces `spec.restrictLocalApi`. |
         | `rollout` | With handovers: the agent's `revision` and `role`, the `active` revision, the `step` and `incoming` revision of an open handover, and the last `failure`. A new pod is `prepared` once it has fetched the newest snapshot. A resync adds the `chosen` pod, and then `resynced` or `resyncFailure`. |
         | `withoutKey` | Commands that [had no key](keys.md#requests-without-a-key): for each `reason` and `rule` (an index from 0), a `message`, their `count` and the latest `position`. |
-        | `directCalls` | The addresses of [direct calls](../how-to/direct-calls.md): for each, the `scheme`, `host` and `port`, a command's `route`, and any `upstream` and `matchUrl` at that address. |
+        | `directCalls` | The addresses of [refused and direct calls](../how-to/direct-calls.md): for each, the `scheme`, `host` and `port`, a command's `route`, and any `upstream` and `matchUrl` at that address. A refused one has the scheme `refused`, and a GET of only a new process has `isCold`. |
         | `instance` | A number that changes when the application restarts. A request for a resync names it. |
         | `resyncObstacle` | Why a resync cannot take this agent's state now, if it cannot |
         | `document` | The sidecar configuration: whether it is loaded (`known`), its error (`trouble`), and the log's `topic` and `topicId`. |
