@@ -1,7 +1,6 @@
 package dev.decree.trials.full;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assumptions.abort;
 
 import com.zaxxer.hikari.HikariDataSource;
 import dev.decree.trials.support.FakeServer;
@@ -12,13 +11,13 @@ import io.lettuce.core.RedisClient;
 import io.lettuce.core.api.StatefulRedisConnection;
 import java.io.IOException;
 import java.net.ServerSocket;
-import java.net.Socket;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
-import org.h2.tools.Server;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 import redis.clients.jedis.ConnectionPool;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
@@ -31,35 +30,35 @@ class StoreRefusalsTest extends RefusalContract {
     private static volatile StatefulRedisConnection<String, String> lettuce;
 
     @Test
-    void aJdbcPoolStaysUsable() throws Exception {
+    void aJdbcPoolStaysUsable(@TempDir Path directory) throws Exception {
         int port = freePort();
-        Server server = Server.createTcpServer("-tcpPort", String.valueOf(port), "-ifNotExists")
-                .start();
+        Process postgres = StoreServers.startPostgres(directory, port);
         try {
             Scenario insert = () -> execute("insert into orders values (1)");
             read(
                     () -> {
                         database = new HikariDataSource();
-                        database.setJdbcUrl("jdbc:h2:tcp://localhost:" + port() + "/mem:shop;DB_CLOSE_DELAY=-1");
+                        database.setJdbcUrl("jdbc:postgresql://localhost:" + port() + "/postgres");
                         database.setUsername("shop");
-                        database.setPassword("shop");
+                        database.setInitializationFailTimeout(Jvm.PATIENCE.toMillis());
                         database.setMaximumPoolSize(1);
                         return execute("create table orders (id int)");
                     },
                     port);
             for (int attempt = 0; attempt < 3; attempt++) {
-                assertRefused(insert, port, "Connection is broken");
+                assertRefused(insert, port);
             }
             command(insert, "-localhost:" + port, port);
             assertEquals("1", read(() -> execute("select count(*) from orders"), port));
+        } finally {
             read(
                     () -> {
                         database.close();
                         return "";
                     },
                     port);
-        } finally {
-            server.stop();
+            postgres.destroy();
+            postgres.waitFor();
         }
     }
 
@@ -91,7 +90,7 @@ class StoreRefusalsTest extends RefusalContract {
 
     private void assertOnlyAllowedIncrementsCount(Scenario connect, Scenario increment) throws Exception {
         int port = freePort();
-        Process redis = startRedis(port);
+        Process redis = StoreServers.startRedis(port);
         try {
             read(connect, port);
             assertEquals("1", read(increment, port));
@@ -101,32 +100,6 @@ class StoreRefusalsTest extends RefusalContract {
             assertEquals("3", command(increment, "-localhost:*", port));
         } finally {
             redis.destroyForcibly();
-        }
-    }
-
-    private static Process startRedis(int port) throws Exception {
-        Process redis;
-        try {
-            redis = new ProcessBuilder(
-                            "redis-server", "--bind", "127.0.0.1", "--port", String.valueOf(port), "--save", "")
-                    .directory(Jvm.newDirectory().toFile())
-                    .redirectOutput(ProcessBuilder.Redirect.DISCARD)
-                    .start();
-        } catch (IOException error) {
-            return abort("redis-server is not installed");
-        }
-        while (redis.isAlive() && !isListening(port)) {
-            Thread.sleep(20);
-        }
-        return redis;
-    }
-
-    private static boolean isListening(int port) {
-        try {
-            new Socket("127.0.0.1", port).close();
-            return true;
-        } catch (IOException error) {
-            return false;
         }
     }
 

@@ -45,15 +45,10 @@ public abstract class RefusalContract {
 
     /** Asserts that a command gets the refusal in an exception, and that the sidecar can learn of it. */
     protected void assertRefused(Scenario scenario, int port) throws Exception {
-        assertRefused(scenario, port, message("localhost:" + port));
-    }
-
-    /** Does the same for a driver that replaces the exception with one that has this text. */
-    protected void assertRefused(Scenario scenario, int port, String error) throws Exception {
         long position = POSITIONS.incrementAndGet();
         HttpResponse<String> response = run(scenario, Replica.header(position, Replica.LOG_TIME), "", port);
         assertEquals(500, response.statusCode(), response.body());
-        assertTrue(response.body().contains(error), response.body());
+        assertTrue(response.body().contains(message("localhost:" + port)), response.body());
         assertTrue(replica.isBlocked(position));
         String report = replica.directCall("localhost", port);
         assertTrue(report.startsWith("refused localhost " + port + " GET /"), report);
