@@ -37,13 +37,10 @@ pub(crate) use client::CallOptions;
 use client::{Config, Upstream};
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
-pub(crate) use limits::ClientTimeouts;
+pub(crate) use limits::{CALL_TIMEOUT, ClientTimeouts};
 use routed::RoutedClients;
 #[cfg(decree_quickstart)]
 use without_sigv4 as sigv4;
-
-/// Limit on a whole recorded call, unless its upstream's timeout is longer. A stream that never ends would stop the class.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(crate) struct Upstreams {

@@ -33,7 +33,7 @@ pub struct Upstream {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('1h')")
         .message("upstreams[].timeout must use the units ms, s, m or h, and be from 1ms to 1h, for example 2s"))]
     pub timeout: Duration,
-    /// Circuit breaker settings. Each agent has its own breaker.
+    /// Circuit breaker settings. Each agent has its own breaker. It applies to recorded calls only if you set a field.
     #[serde(default)]
     pub breaker: Breaker,
     /// Certificates for an `https://` URL.
@@ -42,7 +42,8 @@ pub struct Upstream {
     /// Headers to add to each call, such as an API key. Neither the application nor the log sees them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<Headers>,
-    /// Records the calls that an application makes while it applies a command. One agent makes each call, and
+    /// Records a command's calls to this upstream's URL at the sidecar. The hook records those to `url` anyway.
+    /// One agent makes each call, and
     /// every replica and every replay gets its response from the log. Changes are recorded in the log and apply
     /// from that position. Default: false. See docs/how-to/upstreams.md#record-calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -56,14 +57,14 @@ pub struct Upstream {
     pub sigv4: Option<SigV4>,
     /// A URL prefix, such as `https://api.openai.com/v1`, with the scheme, host and port of `url`. The hook sends a
     /// command's calls under it to this upstream, so the application keeps its URLs. The rest of the path is appended to
-    /// `url`. Needs `record`, and `app.deterministic` with generator 7. The prefix is recorded in the log, so it must not
-    /// hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#keep-the-applications-urls.
+    /// `url`. Needs `record`, and `app.deterministic` with generator 7 or later. The prefix is recorded in the log, so it must not
+    /// hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#add-settings-for-a-service.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
         .message("upstreams[].matchUrl must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query"))]
     pub match_url: Option<String>,
-    /// Records server-sent events and JSON lines as they arrive, so that the application can pass them on before the
+    /// Records server-sent events, JSON lines and AWS event streams as they arrive, so that the application can pass them on before the
     /// response ends. Needs `record`. Changes are recorded in the log and apply from that position. Default: false. See
     /// docs/how-to/streams.md.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -288,7 +288,7 @@ pub(crate) mod tests {
 
     #[test]
     fn the_hash_of_generator_8_is_a_format() {
-        assert_eq!(of("POST https://a/b?c=d", &[], "e").hash, "@POST");
-        assert_eq!(of("GET https://a/b", &[], "").hash, "@GET");
+        assert_eq!(of("POST https://a/b?c=d", &[], "e").hash, "13d34f6066ff593b1a6dcd25945e6128.bedae5ca");
+        assert_eq!(of("GET https://a/b", &[], "").hash, "192c804ed199985410f1944c06cfa7a2.bedae5ca.e42825ef");
     }
 }

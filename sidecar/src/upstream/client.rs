@@ -22,7 +22,7 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use super::error::Error;
 use super::guard::{Call, Guard};
-use super::limits::{ClientTimeouts, Limits};
+use super::limits::{CALL_TIMEOUT, ClientTimeouts, Limits};
 use super::pool::Pool;
 use super::sigv4::Signer;
 use crate::scale::Scale;
@@ -58,6 +58,8 @@ pub(crate) struct CallOptions {
     pub(crate) is_routed: bool,
     /// A command makes it. Only a declared breaker then applies.
     pub(crate) is_from_command: bool,
+    /// The upstream only lends its settings to a call that no route names, so its own timeout does not apply.
+    pub(crate) is_borrowed: bool,
     pub(crate) timeouts: ClientTimeouts,
     pub(crate) proxy: Option<String>,
 }
@@ -97,7 +99,9 @@ impl Upstream {
         // The client sets `Host` from the URL, and the listener has already handled `Expect`.
         request.headers_mut().remove(header::HOST);
         request.headers_mut().remove(header::EXPECT);
-        let limits = Limits::start(Duration::from_millis(self.config.settings.timeout_ms), options.timeouts);
+        let own = Duration::from_millis(self.config.settings.timeout_ms);
+        let limits =
+            Limits::start(if options.is_borrowed { own.max(CALL_TIMEOUT) } else { own }, options.timeouts);
         if options.is_from_command && !self.config.egress.declares_breaker {
             return exchange(client, self.signer.clone(), request, limits, self.guard.bypass()).await;
         }

@@ -6,6 +6,9 @@ use tokio::time::Instant;
 
 use super::error::Error;
 
+/// Limit on a whole recorded call, unless its upstream's timeout is longer. A stream that never ends would stop the class.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// The value of [`TIMEOUT_HEADER`](decree_wire::hook::TIMEOUT_HEADER).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClientTimeouts {

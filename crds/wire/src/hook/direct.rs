@@ -19,7 +19,7 @@ pub fn is_address(text: &str) -> bool {
 
 /// Snapshots store this with postcard, so the fields are a format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct DirectAddresses {
     /// `allowDirect`.
     pub allowed: Vec<String>,

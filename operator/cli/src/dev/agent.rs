@@ -84,6 +84,7 @@ pub(super) struct Agent {
     #[serde(skip)]
     pub(super) replay_refusal: OnceCell<String>,
     /// Why the run must stop, if the copies share a database server.
+    #[serde(skip)]
     pub(super) shared_database: OnceCell<String>,
     #[serde(skip)]
     root: PathBuf,

@@ -14,7 +14,7 @@ use decree_wire::hook::direct::is_address;
 use decree_wire::hook::route::Prefix;
 use decree_wire::key::{KeySource, MAX_CONCURRENCY};
 use http::HeaderName;
-use http::uri::{Authority, PathAndQuery};
+use http::uri::PathAndQuery;
 use serde::Serialize;
 
 use super::program::Program;
@@ -37,7 +37,7 @@ Examples:
   decree dev -f engine.yaml -- python app.py
   decree dev --from policy.decree -- python app.py
   decree dev -f engine.yaml --run 'rules=python rules.py' --run 'learner=python learner.py'
-  decree dev --record https://api.openai.com -- python agent.py";
+  decree dev --allow-direct reference-db:5432 -- python agent.py";
 
 /// Run copies of an application on this machine and keep them in sync
 ///
@@ -252,9 +252,9 @@ pub(crate) struct SpecFlags {
     /// Record the calls under this URL or to this upstream, so that one copy makes each and all get its response.
     /// Repeat it for several
     ///
-    /// A name sets that upstream's `record`. A URL needs the hook, and no change to the application. It adds an
+    /// A name sets that upstream's `record`. The hook records HTTP calls without this flag, so a URL only adds an
     /// upstream that is named after the host, such as api-openai-com, with `matchUrl`, `record`, `stream`,
-    /// `useProxy` and a timeout of 10 minutes. See docs/how-to/upstreams.md#keep-the-applications-urls.
+    /// `useProxy` and a timeout of 10 minutes. See docs/how-to/upstreams.md#add-settings-for-a-service.
     #[arg(long, value_name = "URL|NAME", value_parser = parse_recorded)]
     pub(super) record: Vec<Recorded>,
     /// Pass this recorded upstream's events and JSON lines on as they arrive. Repeat it for several

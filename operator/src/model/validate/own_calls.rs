@@ -22,15 +22,18 @@ pub fn leads_to(url: &Uri, service: &Service, namespace: Option<&str>) -> bool {
     has_name && url.scheme_str() == Some("http") && i32::from(url.port_u16().unwrap_or(80)) == service.port
 }
 
-/// A warning for each class without `receive` that can call another class through a recorded upstream. Commands call
-/// no other kind of upstream.
+/// A warning for each class without `receive` that can call another class through a recorded upstream. A hook
+/// records the calls to the `url` of any upstream.
 pub fn own_call_warnings(engine: &DecisionEngine) -> Vec<String> {
     let spec = &engine.spec;
     let namespace = engine.metadata.namespace.as_deref();
     let warning = |caller: &Agent| {
         let others = || spec.agents.iter().filter(|agent| agent.class != caller.class);
-        let (upstream, callee) =
-            spec.upstreams.iter().filter(|upstream| upstream.record).find_map(|upstream| {
+        let (upstream, callee) = spec
+            .upstreams
+            .iter()
+            .filter(|upstream| upstream.record || caller.app.deterministic.is_some())
+            .find_map(|upstream| {
                 let url = upstream.url.parse().ok()?;
                 let callee = others().find(|agent| orders_requests_to(agent, &url, namespace))?;
                 Some((&upstream.name, &callee.class))

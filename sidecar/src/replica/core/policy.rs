@@ -101,6 +101,7 @@ mod tests {
             failed_call: None,
             is_rejected_batch: false,
             is_credential_race: false,
+            is_blocked: false,
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
     hop_by_hop::strip(request.headers_mut());
     let mark = request.headers_mut().remove(COMMAND);
     let position = mark.as_ref().and_then(|mark| marked_position(mark.as_bytes()));
-    // Only a command's hook may name an address of its own choice.
+    // A hook sends only commands' calls there.
     if name == ANY_UPSTREAM && (position.is_none() || destination.task.is_none()) {
         return Ok(destination.error_response(&Error::Unknown));
     }

@@ -100,6 +100,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "RUNTIME")]
     pub(super) deterministic: Option<Runtime>,
     /// Send this upstream's calls that have no record to this URL. Repeat it for several. Without it, nothing is called
+    ///
+    /// A service that has no upstream is named after its host and port, such as api-openai-com.
     #[arg(long, value_name = "NAME=URL")]
     pub(super) upstream: Vec<Named<String>>,
     /// Add a header to those calls, with values from the environment: 'llm=Authorization: Bearer $KEY'. Repeat it for

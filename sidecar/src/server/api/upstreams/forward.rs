@@ -47,6 +47,7 @@ impl Destination {
         let options = CallOptions {
             is_routed: origin.is_some(),
             is_from_command: task.is_some() && origin.is_some(),
+            is_borrowed: name == ANY_UPSTREAM,
             timeouts: ClientTimeouts::parse(&take(TIMEOUT_HEADER).unwrap_or_default()),
             proxy: take(PROXY_HEADER),
         };

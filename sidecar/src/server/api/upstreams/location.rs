@@ -1,5 +1,7 @@
 //! Maps the URLs in a recorded response to upstreams, so that none leads the application past the sidecar. No I/O.
 
+use std::cmp::Reverse;
+
 use http::{HeaderMap, HeaderValue};
 use url::{Position, Url};
 
@@ -18,7 +20,7 @@ pub(super) fn resolve(request: &Url, value: &HeaderValue) -> Option<Url> {
 }
 
 /// The upstream with the origin of `url`, and the rest of `url` if it is below the base URL. Prefers an upstream
-/// for which it is, and then `current`.
+/// for which it is, then `current`, and then the longest base URL.
 pub(super) fn find<'a>(
     upstreams: &'a [(String, Url)],
     current: &str,
@@ -31,7 +33,7 @@ pub(super) fn find<'a>(
     let candidates = upstreams.iter().filter(|(_, base)| base.origin() == url.origin());
     candidates
         .map(|(name, base)| (name.as_str(), below(base)))
-        .max_by_key(|(name, rest)| (rest.is_some(), *name == current))
+        .max_by_key(|(name, rest)| (rest.is_some(), *name == current, Reverse(rest.map(str::len))))
 }
 
 /// Replaces each URL with its path in the local API. That has no host, because replicas may use different ports.
@@ -102,5 +104,13 @@ mod tests {
             let found: Vec<_> = headers.values().map(|value| value.to_str().unwrap()).collect();
             assert_eq!(found, Vec::from_iter(expected.map(|rest| format!("{PREFIX}{rest}"))), "{location}");
         }
+    }
+
+    #[test]
+    fn the_longest_base_url_wins() {
+        let upstreams = [("files", "https://a/v1/files"), ("rest", "https://a/v1")];
+        let upstreams = upstreams.map(|(name, url)| (name.to_owned(), Url::parse(url).unwrap()));
+        let url = Url::parse("https://a/v1/files/7").unwrap();
+        assert_eq!(find(&upstreams, "_", &url), Some(("files", Some("/7"))));
     }
 }
