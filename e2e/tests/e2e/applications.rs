@@ -123,28 +123,38 @@ fn readers(session: &Session) -> Result<Vec<Client>> {
     Ok(session.agents()?.iter().map(|agent| Client::new(format!("http://{}", agent.application))).collect())
 }
 
+/// Asks `agent` for a snapshot, and returns the least position that it will have. `None` if the agent refuses.
+fn request_snapshot(agent: &Agent) -> Result<Option<u64>> {
+    let headers = [("authorization", agent.authorization.as_str())];
+    let reply = send(&format!("http://{}", agent.api), "POST", "/v1/snapshots", &headers, "")?;
+    Ok(serde_json::from_str::<Value>(&reply.body)?["position"].as_u64())
+}
+
+/// Waits until `agent` has a snapshot at `position` or later.
+fn wait_snapshot(agent: &Agent, position: u64) -> Result<()> {
+    until("the snapshot", || {
+        Ok((agent.status()?["snapshots"]["newest"]["position"].as_u64() >= Some(position)).then_some(()))
+    })
+}
+
+/// Asks `agent` for a snapshot, which it must not refuse, and waits for it. Returns its least position.
+fn take_snapshot_on(agent: &Agent) -> Result<u64> {
+    let position = request_snapshot(agent)?.with_context(|| format!("{} refused a snapshot", agent.name))?;
+    wait_snapshot(agent, position)?;
+    Ok(position)
+}
+
 /// Takes a snapshot, kills the second agent's application, and waits until its successor has restored the snapshot.
 fn restore_second_agent(session: &Session) -> Result<()> {
     let (victim, _) = session.settled()?.remove(1);
-    let accepted = send(
-        &format!("http://{}", victim.api),
-        "POST",
-        "/v1/snapshots",
-        &[("authorization", &victim.authorization)],
-        "",
-    )?;
-    let wanted = Some(
-        serde_json::from_str::<Value>(&accepted.body)?["position"].as_u64().context("find the position")?,
-    );
-    let has_wanted = |pointer: &str| {
-        Ok((victim.status()?.pointer(pointer).and_then(Value::as_u64) >= wanted).then_some(()))
-    };
-    until("a snapshot", || has_wanted("/snapshots/newest/position"))?;
+    let wanted = take_snapshot_on(&victim)?;
     kill_process(
         victim.application_pid.and_then(Pid::from_raw).context("find the application")?,
         Signal::KILL,
     )?;
-    until("the restore", || has_wanted("/snapshots/restored"))?;
+    until("the restore", || {
+        Ok((victim.status()?["snapshots"]["restored"].as_u64() >= Some(wanted)).then_some(()))
+    })?;
     session.settled().map(drop)
 }
 

@@ -9,7 +9,7 @@ use decree_e2e::parts::progress::Progress;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::session::{Session, until};
-use super::{problems, send, start, state_hashes, wait_state_changed};
+use super::{problems, send, start, state_hashes, take_snapshot_on, wait_state_changed};
 
 const APPLICATION: &str = include_str!("../../../../docs/examples/model-server/app.py");
 const ENGINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/model-server/engine.yaml");
@@ -45,20 +45,7 @@ fn an_exhausted_quota_does_not_block_other_customers_and_a_killed_worker_is_dete
     ensure!(prediction.json()?["probability"].as_f64() > Some(0.9), "{prediction:?}");
 
     let (agent, _) = session.settled()?.remove(0);
-    let snapshot = send(
-        &format!("http://{}", agent.api),
-        "POST",
-        "/v1/snapshots",
-        &[("authorization", &agent.authorization)],
-        "",
-    )?;
-    ensure!(snapshot.status < 300, "{snapshot:?}");
-    let wanted = serde_json::from_str::<serde_json::Value>(&snapshot.body)?["position"]
-        .as_u64()
-        .context("find the position")?;
-    until("the snapshot", || {
-        Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64().filter(|newest| *newest >= wanted))
-    })?;
+    take_snapshot_on(&agent)?;
     let hashes = state_hashes(&session)?;
     ensure!(hashes.iter().all(|hash| *hash == hashes[0]) && session.interrupt()?, "{hashes:?}");
     let session = serve(directory.path(), &options)?;

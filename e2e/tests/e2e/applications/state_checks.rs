@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
 
 use super::session::{Agent, Session, until};
 use super::stores::{add, serve, until_healthy};
-use super::{problems, send, state_hashes, wait_state_changed};
+use super::{problems, request_snapshot, state_hashes, wait_snapshot, wait_state_changed};
 
 const TABLE: &str = "create table if not exists notes (body)";
 
@@ -17,25 +16,11 @@ fn file(directory: &Path, agent: &Agent, name: &str) -> PathBuf {
     directory.join("state").join(&agent.name).join("files").join(name)
 }
 
-/// The least position of the snapshot, unless the agent refuses to take one.
-fn request_snapshot(agent: &Agent) -> Result<Option<u64>> {
-    let reply = send(
-        &format!("http://{}", agent.api),
-        "POST",
-        "/v1/snapshots",
-        &[("authorization", &agent.authorization)],
-        "",
-    )?;
-    Ok(serde_json::from_str::<Value>(&reply.body)?["position"].as_u64())
-}
-
 pub(super) fn take_snapshot(session: &Session) -> Result<()> {
     let agents = session.agents()?;
     let wanted = until("an accepted request", || request_snapshot(&agents[0]))?;
     for agent in agents {
-        until("the snapshot", || {
-            Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64().filter(|newest| *newest >= wanted))
-        })?;
+        wait_snapshot(&agent, wanted)?;
     }
     Ok(())
 }

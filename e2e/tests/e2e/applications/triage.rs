@@ -4,10 +4,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::session::{Session, until};
-use super::{follow, lint_example, problems, programs, send};
+use super::{follow, lint_example, problems, programs, send, take_snapshot_on};
 
 pub(crate) const GUIDE: &str = include_str!("../../../../docs/examples/triage/README.md");
 pub(crate) const CLUSTER_HEADING: &str = "Run it on Kubernetes";
@@ -53,13 +53,9 @@ fn check_recovery(session: &Session) -> Result<()> {
         || session.settled()?.iter().map(|(agent, _)| agent.get("/state")).collect::<Result<Vec<_>>>();
     let before = states()?;
     for agent in session.agents()?.iter().filter(|agent| agent.name.ends_with("-1")) {
-        let headers = [("authorization", agent.authorization.as_str())];
-        let reply = send(&format!("http://{}", agent.api), "POST", "/v1/snapshots", &headers, "")?;
-        ensure!(reply.status < 300, "{reply:?}");
-        let position = |pointer: &str| Ok(agent.status()?.pointer(pointer).and_then(Value::as_u64));
-        until("a snapshot", || position("/snapshots/newest/position"))?;
+        take_snapshot_on(agent)?;
         agent.kill()?;
-        until("the restore", || position("/snapshots/restored"))?;
+        until("the restore", || Ok(agent.status()?["snapshots"]["restored"].as_u64()))?;
         session.settled()?;
     }
 

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::project::{Project, kill, rebuild, submit, wait_output, wait_replaced};
 use crate::applications::session::until;
-use crate::applications::{problems, restore_second_agent, run, send};
+use crate::applications::{problems, restore_second_agent, run, send, take_snapshot_on};
 
 /// The calls follow 3 s and 15 s after the response: after its history record, and after the hooks' grace period.
 const SLOW: &str = "[3, 12]";
@@ -97,19 +97,7 @@ fn slow_handlers_with_keys_call_once_through_kills_a_restore_a_handover_and_an_e
     project.ensure_answers(&session, 4)?;
 
     submit(&session, "c", SLOW)?;
-    let accepted = send(
-        &format!("http://{}", agents[1].api),
-        "POST",
-        "/v1/snapshots",
-        &[("authorization", &agents[1].authorization)],
-        "",
-    )?;
-    let position = serde_json::from_str::<serde_json::Value>(&accepted.body)?["position"].as_u64();
-    until("the snapshot", || {
-        Ok(agents[1].status()?["snapshots"]["newest"]["position"]
-            .as_u64()
-            .filter(|newest| Some(*newest) >= position))
-    })?;
+    take_snapshot_on(&agents[1])?;
     rebuild(&session, 1)?;
     project.ensure_answers(&session, 6)?;
     ensure!(agents[1].status()?["snapshots"]["restored"].is_u64(), "the copy did not restore the snapshot");
