@@ -82,7 +82,7 @@ fn another_log_generates_other_ids_and_no_endpoint_shows_its_key() -> Result<()>
         let mut lines = BufReader::new(stream.into_reader()).lines().map_while(Result::ok);
         let settings =
             lines.find(|line| line.contains("control.settings")).context("find the settings entry")?;
-        ensure!(settings.contains(r#""deterministic":{"generator":7}"#), "{settings}");
+        ensure!(settings.contains(r#""deterministic":{"generator":8}"#), "{settings}");
         let shown = settings + &send(&api, "GET", "/v1/status", &[], "")?.body;
         ensure!(!shown.contains("\"key\"") && !shown.contains("entropy"), "{shown}");
         add_documents(&session, 1)

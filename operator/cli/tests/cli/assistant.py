@@ -1,6 +1,7 @@
 """Asks the upstream `llm` for POST /ask. Usage: assistant.py PROMPT [URL]
 
-With a URL, it asks that instead, as an application that knows nothing of Decree does.
+With a URL, it asks that instead, as an application that knows nothing of Decree does. One that ends with
+/completions gets a chat request.
 
 POST /stream aborts its response if the question is the prompt. POST /age and /stamp use the real clock, and the latter
 shows it only in GET /state.
@@ -23,7 +24,10 @@ state: list[object] = []
 def ask(question: str) -> tuple[int, str]:
     url = urlsplit(URL or f"http://{os.environ['DECREE_API']}/v1/upstreams/llm/")
     connection = HTTPConnection(url.netloc)
-    connection.request("POST", url.path, f"{PROMPT} {question}")
+    body = f"{PROMPT} {question}"
+    if url.path.endswith("/completions"):
+        body = json.dumps({"model": "small", "messages": [{"role": "user", "content": body}]})
+    connection.request("POST", url._replace(scheme="", netloc="").geturl(), body)
     response = connection.getresponse()
     return response.status, response.read().decode()
 

@@ -1,6 +1,8 @@
-//! Calls that bypass the sidecar, and files outside `{dir}`: whether `decree dev` names them, and its advice works.
+//! Calls and connections that no flag names, and files outside `{dir}`: what `decree dev` does with them, and whether its
+//! advice works.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,8 +10,11 @@ use tempfile::tempdir;
 use tiny_http::{Response, Server};
 
 use crate::session::Session;
-use crate::support::{CURRENT_FINDINGS, PITFALLS, output_before_findings, start, start_corrected};
-use crate::wait::{wait_equal_files, wait_output};
+use crate::support::{
+    CURRENT_FINDINGS, DECREE, PITFALLS, client, engine_with_generator_7, output_before_findings, spawn,
+    start, start_corrected, write_manifest,
+};
+use crate::wait::{wait_equal_files, wait_exit, wait_for, wait_output};
 
 /// A service that numbers its responses.
 struct Bank {
@@ -40,13 +45,95 @@ fn post(session: &Session, path: &str) {
     assert_eq!(session.write("POST", path, &uuid::Uuid::new_v4().to_string(), "").unwrap().0, 200);
 }
 
+/// The connections that `listener` has received since this was last asked.
+fn take_connections(listener: &TcpListener) -> usize {
+    listener.set_nonblocking(true).unwrap();
+    listener.incoming().map_while(Result::ok).count()
+}
+
 #[test]
 #[ignore = "needs Python: cargo verify"]
-fn a_direct_call_is_the_first_suspect_and_the_corrected_command_makes_it_once() {
+fn a_call_that_no_flag_names_is_made_once_and_no_replay_repeats_it() {
     let directory = tempdir().unwrap();
     let bank = Bank::start();
+    let arguments = ["--state-in-dir", "--check-replay", "env", &bank.variable(), "python3", PITFALLS];
+    let mut session = start(directory.path(), &arguments);
+    post(&session, "/quotes/17");
+    wait_equal_files(&session);
+    assert!(session.interrupt().unwrap());
+    wait_output(&session, "replay check passed");
+    assert_eq!(bank.calls.load(Ordering::SeqCst), 1);
+    assert!(!session.output().contains("DirectCall"), "{}", session.output());
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn another_protocol_is_refused_without_blocking_the_log_until_its_address_is_allowed() {
+    let directory = tempdir().unwrap();
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = server.local_addr().unwrap();
+    let variable = format!("MAIL={address}");
+    let command = ["--agents=2", "env", &variable, "python3", PITFALLS];
+
+    let session = start(directory.path(), &command);
+    let response = client().post(format!("{}/mails", session.url)).send_empty().unwrap();
+    assert_eq!(response.status(), 503);
+    assert!(response.headers().contains_key("decree-position"), "{response:?}");
+    post(&session, "/orders/a");
+    wait_output(&session, &format!("CallRefused: POST /mails was refused a connection to {address}"));
+    wait_output(&session, &format!("--allow-direct {address}"));
+    for (agent, _) in session.settled().unwrap() {
+        wait_for("the condition", || Ok(agent.status()?["troubles"].to_string().contains("CallRefused")));
+    }
+    drop(session);
+    assert_eq!(take_connections(&server), 0);
+
+    // The refused command is replayed with the setting that it had, so only the new one connects.
+    let allow = format!("--allow-direct={address}");
+    let mut session = start(directory.path(), &[&[allow.as_str()][..], &command].concat());
+    post(&session, "/mails");
+    for (agent, _) in session.settled().unwrap() {
+        let troubles = agent.status().unwrap()["troubles"].to_string();
+        assert!(!troubles.contains("CallRefused") && !troubles.contains("DirectCall"), "{troubles}");
+    }
+    assert_eq!(take_connections(&server), 2);
+    assert!(session.interrupt().unwrap());
+    assert!(!session.output().contains("CallRefused"), "{}", session.output());
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify --full"]
+fn copies_that_share_a_database_server_stop_the_run_unless_its_address_is_allowed() {
+    let directory = tempdir().unwrap();
+    // Only the port identifies a database. This host is not one on which a real server usually listens.
+    let candidates = [5432, 26257, 9042, 1521].map(|port| SocketAddr::from(([127, 0, 0, 130], port)));
+    let server = TcpListener::bind(&candidates[..]).unwrap();
+    let address = server.local_addr().unwrap();
+    let variable = format!("DATABASE={address}");
+    let command = ["--agents=2", "env", &variable, "python3", PITFALLS];
+
+    let mut session = spawn(&mut Command::new(DECREE), directory.path(), "state", &command);
+    assert!(!wait_exit(&mut session.process).success());
+    wait_output(&session, &format!("several copies are connected to {address}"));
+    wait_output(&session, &format!("--allow-direct {address}"));
+
+    // A run inspects its copies once more before the replay check, which a shared database would prevent.
+    let allow = format!("--allow-direct={address}");
+    let mut session = start(directory.path(), &[&[&allow, "--check-replay"][..], &command].concat());
+    post(&session, "/orders/a");
+    assert!(session.interrupt().unwrap());
+    wait_output(&session, "replay check passed");
+    assert!(!session.output().contains("several copies are connected"), "{}", session.output());
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn with_generator_7_a_direct_call_is_the_first_suspect_and_the_corrected_command_makes_it_once() {
+    let directory = tempdir().unwrap();
+    let bank = Bank::start();
+    let file = write_manifest(directory.path(), &engine_with_generator_7());
     let mut session =
-        start(directory.path(), &["--state-in-dir", "env", &bank.variable(), "python3", PITFALLS]);
+        start(directory.path(), &[&file, "--state-in-dir", "env", &bank.variable(), "python3", PITFALLS]);
     post(&session, "/orders/a");
     wait_equal_files(&session);
     post(&session, "/quotes/17");
@@ -70,12 +157,14 @@ fn a_direct_call_is_the_first_suspect_and_the_corrected_command_makes_it_once() 
 
 #[test]
 #[ignore = "needs Python: cargo verify --full"]
-fn a_direct_call_only_warns_until_it_is_accepted() {
+fn with_generator_7_a_direct_call_only_warns_until_it_is_accepted() {
     let directory = tempdir().unwrap();
     let bank = Bank::start();
+    let file = write_manifest(directory.path(), &engine_with_generator_7());
     let run = |flags: &[&str]| {
         let variable = bank.variable();
         let command = [
+            &file,
             "--check-replay",
             "--reset",
             "--agents=2",

@@ -195,10 +195,10 @@ fn a_class_gets_the_newest_generator_unless_it_has_one_below_5() {
         drop(run(directory.path(), &["--deterministic=python", "--agents=1"]));
         load("spec.json")["agents"][0]["app"]["deterministic"].take()
     };
-    assert_eq!(hook_of_a_run()["generator"], 7);
+    assert_eq!(hook_of_a_run()["generator"], 8);
 
     let mut last_run = load("spec.json");
-    for (stored, expected) in [(5, 7), (4, 4)] {
+    for (stored, expected) in [(5, 8), (4, 4)] {
         last_run["agents"][0]["app"]["deterministic"]["generator"] = stored.into();
         std::fs::write(state.join("spec.json"), last_run.to_string()).unwrap();
         assert_eq!(hook_of_a_run()["generator"], expected);

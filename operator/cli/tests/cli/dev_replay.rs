@@ -40,12 +40,12 @@ fn one_time_work_fails_after_a_restore_until_the_advised_generator_is_set() {
     let directory = tempfile::tempdir().unwrap();
     let (passed, session) = check_tickets(directory.path(), "cache", 2);
     assert!(!passed);
-    for text in ["field /id", RESTORE_FAILED, "one-time work", "generator to 7"] {
+    for text in ["field /id", RESTORE_FAILED, "one-time work", "generator to 8"] {
         wait_output(&session, text);
     }
 
     let directory = tempfile::tempdir().unwrap();
-    let (passed, session) = check_tickets(directory.path(), "cache", 7);
+    let (passed, session) = check_tickets(directory.path(), "cache", 8);
     assert!(passed);
     wait_output(&session, "agent-2 is equal to the live copies after 3 new commands");
     let output = session.output();

@@ -10,16 +10,18 @@
 | `POST /lines` | Appends to a file in the working directory |
 | `POST /refunds` | Calls the URL in `BANK` |
 | `POST /quotes/ID` | Stores the answer of that URL |
+| `POST /mails` | Sends a line to the `HOST:PORT` in `MAIL`, and responds with 503 if that fails |
 | `POST /sessions` | Rewrites a file in the working directory |
 | `POST /mcp` | Opens a session |
 | `GET /report` | Takes a while, and changes nothing |
 
-With `STAMP`, every start stores its time.
+With `STAMP`, every start stores its time. With `DATABASE`, it connects to that `HOST:PORT`.
 """
 
 import itertools
 import os
 import signal
+import socket
 import sqlite3
 import time
 from contextlib import closing
@@ -42,6 +44,11 @@ def call_bank() -> str:
         return str(response.read().decode())
 
 
+def connect(variable: str) -> socket.socket:
+    host, port = os.environ[variable].split(":")
+    return socket.create_connection((host, int(port)))
+
+
 def save_and_exit(*_: object) -> None:
     for order in buffered:
         store("orders", order)
@@ -52,8 +59,8 @@ class Handler(BaseHTTPRequestHandler):
     def log_message(self, format: str, *args: object) -> None:
         pass
 
-    def reply(self) -> None:
-        self.send_response(200)
+    def reply(self, status: int = 200) -> None:
+        self.send_response(status)
         if self.path == "/mcp":
             self.send_header("Mcp-Session-Id", "1")
         self.send_header("Content-Length", "0")
@@ -82,6 +89,13 @@ class Handler(BaseHTTPRequestHandler):
                 call_bank()
             case ["quotes", _]:
                 store("quotes", call_bank())
+            case ["mails"]:
+                try:
+                    with connect("MAIL") as connection:
+                        connection.sendall(b"HELO shop\r\n")
+                except OSError:
+                    self.reply(503)
+                    return
             case ["sessions"]:
                 with open("session.json", "w") as file:
                     file.write("{}")
@@ -90,5 +104,7 @@ class Handler(BaseHTTPRequestHandler):
 
 if "STAMP" in os.environ:
     store("starts", time.time())
+if "DATABASE" in os.environ:
+    server = connect("DATABASE")
 signal.signal(signal.SIGTERM, save_and_exit)
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()

@@ -83,6 +83,11 @@ pub(crate) fn write_manifest(directory: &Path, manifest: &str) -> String {
     format!("-f={}", path.display())
 }
 
+/// [`ENGINE`] with the Python hook and generator 7, which records only the calls that an upstream matches.
+pub(crate) fn engine_with_generator_7() -> String {
+    ENGINE.replace("{port: 8000}", "{port: 8000, deterministic: {runtime: Python, generator: 7}}")
+}
+
 /// Starts `decree dev` in `directory`, and waits until it is ready.
 pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
     spawn(&mut Command::new(DECREE), directory, "state", arguments).ready().unwrap()

@@ -1,4 +1,4 @@
-//! `--record URL`: an application keeps its URL through restarts, snapshots, exports and backtests.
+//! An application keeps its URL through restarts, snapshots, exports and backtests, with or without `--record URL`.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use tiny_http::{Response, Server};
 
 use crate::session::Session;
-use crate::support::{ASSISTANT, ENGINE, assert_succeeds, run, start, take_snapshot, write_manifest};
+use crate::support::{
+    ASSISTANT, assert_succeeds, engine_with_generator_7, run, start, take_snapshot, write_manifest,
+};
 
 /// Repeats its prompt.
 struct Model {
@@ -34,7 +36,7 @@ impl Model {
         format!("http://{}{path}", self.address)
     }
 
-    /// The name that `--record` gives its upstream.
+    /// The name that `--record` gives its upstream, and by which a backtest replaces it.
     fn name(&self) -> String {
         self.address.replace(['.', ':'], "-")
     }
@@ -67,12 +69,12 @@ fn replay(directory: &Path, model: &Model, flags: &[&str], prompt: &str) -> Valu
 
 #[test]
 #[ignore = "needs Python: cargo verify --full"]
-fn every_replay_routes_what_the_original_did_after_the_setting_is_removed() {
+fn with_generator_7_every_replay_routes_what_the_original_did_after_the_setting_is_removed() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let model = Model::start();
-    let file = write_manifest(directory, &format!("{ENGINE}  snapshots: {{}}\n"));
-    let unrouted = [file.as_str(), "--deterministic=python"];
+    let file = write_manifest(directory, &(engine_with_generator_7() + "  snapshots: {}\n"));
+    let unrouted = [file.as_str()];
     let record = format!("--record={}", model.url("/v1"));
 
     let session = start_assistant(directory, &model, &[&unrouted[..], &[&record]].concat());
@@ -123,4 +125,50 @@ fn a_stand_in_gets_the_calls_and_a_run_from_an_export_lacks_the_real_url() {
     assert_eq!(configuration["upstreams"][0]["url"], "http://127.0.0.1:9");
     assert_eq!(stand_in.take_calls(), ["/other/chat old a"]);
     assert_eq!(model.take_calls(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn without_an_upstream_a_changed_call_reaches_only_the_stand_in_that_is_named_after_its_host() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let [model, stand_in] = [(); 2].map(|()| Model::start());
+    let session = start_assistant(directory, &model, &[]);
+    session.write("POST", "/ask", "a", "a").unwrap();
+    assert_answers(&session, &["old a"]);
+    assert_succeeds(directory, &["export", "-o=chat.decree", "--state-dir=state"]);
+    drop(session);
+    assert_eq!(model.take_calls(), ["/v1/chat old a"]);
+
+    let upstream = format!("--upstream={}={}", model.name(), stand_in.url("/other"));
+    assert_eq!(replay(directory, &model, &[&upstream], "old")["differences"], 0);
+    let report = replay(directory, &model, &[], "new");
+    assert_eq!(report["counts"][0]["kind"], "status 200 -> 502", "{report}");
+    assert_eq!(stand_in.take_calls(), [""; 0]);
+
+    assert_eq!(replay(directory, &model, &[&upstream], "new")["calls"]["program"], 1);
+    assert_eq!(stand_in.take_calls(), ["/other/v1/chat new a"]);
+    assert_eq!(model.take_calls(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn explain_shows_the_method_the_url_and_the_prompt_of_a_call_but_not_its_query() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let model = Model::start();
+    let url = model.url("/v1/chat/completions");
+    let session =
+        start(directory, &["--agents=1", "python3", ASSISTANT, "Explain", &format!("{url}?key=hunter2")]);
+    session.write("POST", "/ask", "a", "tides").unwrap();
+    assert_succeeds(directory, &["export", "-o=chat.decree", "--state-dir=state"]);
+    assert!(model.take_calls()[0].starts_with("/v1/chat/completions?key=hunter2 "));
+
+    for source in ["--state-dir=state", "--export=chat.decree"] {
+        let (code, story, error) = run(directory, &["explain", source, "a"]);
+        assert_eq!(code, 0, "{error}");
+        assert!(story.contains(&format!("Call 1 (POST {url}, ")), "{story}");
+        assert!(story.contains("Prompt:\n    | user: Explain tides\n"), "{story}");
+        assert!(!story.contains("hunter2"), "{story}");
+    }
 }
