@@ -21,7 +21,6 @@ import java.io.OutputStream;
 import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
-import java.time.Duration;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -46,8 +45,6 @@ public class Assistant {
     }
 
     static final ObjectMapper JSON = new ObjectMapper();
-    // Longer than the upstream's timeout, because a replay would not time out.
-    static final Duration TIMEOUT = Duration.ofMinutes(11);
 
     final Map<String, ChatMemory> conversations = new ConcurrentSkipListMap<>();
     final Agent agent = AiServices.builder(Agent.class)
@@ -55,13 +52,11 @@ public class Assistant {
                     .baseUrl(System.getenv("OPENAI_BASE_URL"))
                     .apiKey(System.getenv("OPENAI_API_KEY"))
                     .modelName("gpt-4o")
-                    .timeout(TIMEOUT)
                     .build())
             .streamingChatModel(OpenAiStreamingChatModel.builder()
                     .baseUrl(System.getenv("OPENAI_BASE_URL"))
                     .apiKey(System.getenv("OPENAI_API_KEY"))
                     .modelName("gpt-4o")
-                    .timeout(TIMEOUT)
                     .build())
             .chatMemoryProvider(name -> memory((String) name))
             .tools(new Tools())

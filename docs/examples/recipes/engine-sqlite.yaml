@@ -4,13 +4,6 @@ metadata: {name: assistant}
 spec:
   consensusGroup: {name: assistant}
   snapshots: {}
-  upstreams:
-  - name: llm
-    url: https://localhost:8443/v1
-    matchUrl: https://localhost:8443/v1
-    timeout: 60s
-    record: true
-    stream: true
   agents:
   - class: assistant
     app:

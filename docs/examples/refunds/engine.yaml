@@ -9,7 +9,7 @@ metadata: {name: refunds}
 spec:
   consensusGroup: {name: refunds}
   snapshots: {}
-  upstreams:   # one pod makes each call, and the others get its response from the log
+  upstreams:   # only for decree dev, which leads these names to local programs
   - {name: model, url: "http://model/v1", matchUrl: "http://model/v1", timeout: 60s, record: true, stream: true}
   - {name: billing, url: "http://billing", matchUrl: "http://billing", timeout: 90s, record: true}
   - {name: payments, url: "http://payments", matchUrl: "http://payments", timeout: 30s, record: true}

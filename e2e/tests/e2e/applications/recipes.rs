@@ -22,9 +22,6 @@ use tempfile::TempDir;
 use super::session::{Session, until};
 use super::{programs, run};
 
-/// How `decree dev` reports a call that bypassed the sidecar.
-const DIRECT_CALL: &str = "DirectCall";
-
 /// Importing a framework takes seconds of CPU time in each copy, so several groups at once start too slowly.
 static RUNNING: Mutex<()> = Mutex::new(());
 
@@ -85,15 +82,14 @@ impl Recipes {
     }
 
     fn start(&self, heading: &str) -> Result<Session> {
-        self.start_after("", heading)
+        self.run_dev(guides::commands(&self.read("README.md")?, heading)?)
     }
 
-    /// Runs `preparation` and then the commands under `heading`, in one shell.
-    fn start_after(&self, preparation: &str, heading: &str) -> Result<Session> {
-        let commands = guides::commands(&self.read("README.md")?, heading)?
-            .replace("decree dev", r#"exec "$0" dev --listen=0 --start-timeout=90"#);
+    /// Runs a script that ends with `decree dev`.
+    fn run_dev(&self, script: &str) -> Result<Session> {
+        let script = script.replace("decree dev", r#"exec "$0" dev --listen=0 --start-timeout=90"#);
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("{preparation}\n{commands}")]);
+        shell.args(["-ec", &script]);
         shell.arg(programs()?.join("decree")).current_dir(&self.path);
         shell.envs([("LANGSMITH_TRACING_V2", "false"), ("LANGSMITH_TRACING", "false")]);
         // LangChain prefers this variable to the README's.
@@ -103,9 +99,9 @@ impl Recipes {
     }
 }
 
-/// Checks that `decree dev` has reported neither different copies nor a call that bypassed the sidecar.
+/// Checks that `decree dev` has reported neither different copies nor a call that was not recorded.
 fn ensure_no_finding(session: &Session) -> Result<()> {
-    for finding in ["DIVERGED", DIRECT_CALL] {
+    for finding in ["DIVERGED", "DirectCall", "CallRefused"] {
         ensure!(!session.output().contains(finding), "decree dev reported {finding}");
     }
     Ok(())

@@ -9,11 +9,9 @@ use serde_json::Value;
 
 use super::chat::{self, CITIES};
 use super::model::Model;
-use super::{DIRECT_CALL, RUNNING, Recipes, ensure_no_finding, wait_output};
-use crate::applications::session::{Session, until};
+use super::{RUNNING, Recipes, ensure_no_finding, wait_output};
+use crate::applications::session::Session;
 use crate::applications::{problems, restore_second_agent, state_hashes};
-
-const ONE_FLAG: &str = "Record a model with one flag";
 
 /// Takes an agent through parallel tools, a broken stream, a replay, a restart, a snapshot restore, and a restart from
 /// the snapshot.
@@ -59,13 +57,13 @@ fn check_agent(recipes: &Recipes, heading: &str) -> Result<()> {
 }
 
 /// Takes the example `conversation`, which has no tool, through a restart.
-fn check_conversation(heading: &str) -> Result<()> {
+fn check_conversation(start: impl Fn(&Model<'_>) -> Result<Session>) -> Result<()> {
     let recipes = Recipes::python()?;
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let model = Model::start(&recipes)?;
     let mut answers = Vec::new();
     for round in 1..=2 {
-        let mut session = model.start_agent(heading)?;
+        let mut session = start(&model)?;
         answers.push(chat::stream(&session, &model, "/stream", &format!("{round}-1"))?);
         let (_, whole) = session.write("POST", "/", &format!("{round}-2"), "Why?")?;
         answers.push(serde_json::from_str(&whole)?);
@@ -84,30 +82,14 @@ fn check_conversation(heading: &str) -> Result<()> {
 
 #[test]
 #[ignore = "needs the openai package: cargo verify --full"]
-fn one_flag_records_and_streams_a_conversation() -> Result<()> {
-    check_conversation(ONE_FLAG)
+fn a_conversation_is_recorded_and_streamed_with_no_flag() -> Result<()> {
+    check_conversation(|model| model.start_agent("Run an agent with no flag"))
 }
 
 #[test]
 #[ignore = "needs the openai package: cargo verify --full"]
 fn an_edited_url_records_and_streams_a_conversation() -> Result<()> {
-    check_conversation("Edit the URL instead")
-}
-
-#[test]
-#[ignore = "needs the openai package: cargo verify --full"]
-fn without_the_flag_every_copy_calls_the_model_and_is_reported() -> Result<()> {
-    let recipes = Recipes::python()?;
-    let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    recipes.replace("README.md", r#"--record "$OPENAI_BASE_URL""#, "")?;
-    let model = Model::start(&recipes)?;
-    let session = model.start_agent(ONE_FLAG)?;
-    session.write("POST", "/", "1", "Why?")?;
-    until("a call from each copy", || Ok((model.calls()? >= 3).then_some(())))?;
-    for agent in session.agents()? {
-        until("DirectCall", || Ok(problems(&agent)?.contains(&"DirectCall".into()).then_some(())))?;
-    }
-    wait_output(&session, DIRECT_CALL)
+    check_conversation(|model| model.start_agent_in_trusting_shell("Edit the URL instead"))
 }
 
 #[test]

@@ -35,7 +35,6 @@ fn check(recipes: &Recipes, heading: &str) -> Result<()> {
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let model = &Model::start(recipes)?;
     std::fs::write(recipes.path.join("engine.yaml"), guides::block(GUIDE, "yaml")?)?;
-    recipes.replace("engine.yaml", "https://llm.example/v1", &model.url)?;
     recipes.replace("README.md", "--check-replay", "--no-reorder")?;
     let mut chats = Conversations { model, session: model.start_agent(heading)?, answers: Vec::new() };
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::fixtures::guides;
 use decree_e2e::fixtures::tutorial::{self, Step};
 
@@ -19,17 +19,18 @@ const OUTPUT: &str = "model.log";
 pub(super) struct Model<'a> {
     recipes: &'a Recipes,
     process: Child,
-    pub(super) url: String,
-    /// The README's commands that set the variables, with this model's URL.
+    /// The README's command that sets the clients' variables, with this model's URL.
     exports: String,
+    /// The README's command that sets the variables with the certificate.
+    trust: String,
 }
 
 impl<'a> Model<'a> {
-    /// Starts the model, and puts its URL in the manifests.
+    /// Starts the model with the README's command.
     pub(super) fn start(recipes: &'a Recipes) -> Result<Self> {
         let guide = recipes.read("README.md")?;
         let steps = tutorial::steps(guides::after(&guide, HEADING)?);
-        let [Step::Run(command), Step::Run(exports), ..] = steps[..] else {
+        let [Step::Run(command), Step::Run(exports), Step::Run(trust), ..] = steps[..] else {
             bail!("the model's steps have changed: {steps:?}");
         };
         // Without this URL, a client would call its provider's public host.
@@ -39,18 +40,33 @@ impl<'a> Model<'a> {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("exec {command}")]).env("PORT", "0").current_dir(&recipes.path);
         let process = shell.stdout(File::create(recipes.path.join(OUTPUT))?).spawn()?;
-        let mut model = Self { recipes, process, url: String::new(), exports: String::new() };
-        model.url = until("the model to listen", || Ok(model.printed("listening")?.pop()))?;
-        model.exports = exports.replace(DOCUMENTED_URL, &model.url);
-        for manifest in ["engine.yaml", "engine-sqlite.yaml"] {
-            recipes.replace(manifest, DOCUMENTED_URL, &model.url)?;
-        }
+        let mut model = Self { recipes, process, exports: String::new(), trust: trust.to_owned() };
+        let url = until("the model to listen", || Ok(model.printed("listening")?.pop()))?;
+        model.exports = exports.replace(DOCUMENTED_URL, &url);
         Ok(model)
     }
 
-    /// Starts the agent under `heading`, in a shell that has the README's variables.
+    /// Starts the agent under `heading`, which must have no upstream. Only the application gets the certificate, and only
+    /// in its own runtime's setting, so the sidecar must learn of it from the hook.
     pub(super) fn start_agent(&self, heading: &str) -> Result<Session> {
-        self.recipes.start_after(&self.exports, heading)
+        let mut commands = self.commands(heading)?;
+        ensure!(!commands.contains("--record") && !commands.contains("--upstream"), "{commands}");
+        for (program, variable) in [(".venv/bin/python", "SSL_CERT_FILE="), ("node", "NODE_EXTRA_CA_CERTS=")]
+        {
+            let setting = self.trust.split_whitespace().find(|word| word.starts_with(variable));
+            let setting = setting.with_context(|| format!("find {variable} in the README"))?;
+            commands = commands.replace(&format!("-- {program} "), &format!("-- env {setting} {program} "));
+        }
+        self.recipes.run_dev(&format!("{}\n{commands}", self.exports))
+    }
+
+    /// Starts the agent under `heading`, in a shell that has all of the README's variables.
+    pub(super) fn start_agent_in_trusting_shell(&self, heading: &str) -> Result<Session> {
+        self.recipes.run_dev(&format!("{}\n{}\n{}", self.exports, self.trust, self.commands(heading)?))
+    }
+
+    fn commands(&self, heading: &str) -> Result<String> {
+        Ok(guides::commands(&self.recipes.read("README.md")?, heading)?.to_owned())
     }
 
     /// The number of calls so far.
