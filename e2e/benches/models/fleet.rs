@@ -27,10 +27,9 @@ pub(crate) async fn run(sizes: &[u16], duration: Duration, sidecar: &Path) -> Re
     println!("| Work | Pods | Entries | Leader sends | Leader's CPU | Each other's CPU |");
     println!("| --- | --- | --- | --- | --- | --- |");
     for pods in sizes.iter().copied().map(usize::from) {
-        let applications = Applications::start(pods, keys::serve).await?;
-        let edit = applications.edit(&model, keys::configure);
+        let applications = Applications::start(pods, &model, keys::serve).await?;
+        let edit = applications.edit(keys::configure);
         let (group, operator) = Group::start_with_learners(&vec![sidecar; pods], edit).await?;
-        applications.connect(&group)?;
         send(&group, CHAT, WARM_UP).await?;
 
         let wait = async {

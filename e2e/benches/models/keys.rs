@@ -2,16 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use decree_bench::clients::{Load, Sample, run_clients};
 use decree_bench::http::HttpConnection;
 use decree_bench::numbers::{ms, percentile};
 use decree_bench::rates::Rates;
-use decree_bench::server;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::http::request::Builder;
@@ -19,7 +16,8 @@ use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::group::{self, CONVERSATIONS, Upstream};
+use crate::group::{self, CONVERSATIONS};
+use crate::hook::{self, Body, ModelClient};
 use crate::model::Model;
 
 const MODEL_TIME: Duration = Duration::from_secs(1);
@@ -34,7 +32,7 @@ pub(crate) const QUICK: &[u8] = b"quick";
 
 pub(crate) async fn run(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start(MODEL_TIME).await?;
-    let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
+    let alone = serve(&model).await?;
     let group = group::start(sidecar, &model, serve, configure).await?;
     let apis = group.apis();
     let keyed = async |apis: &Vec<_>, load| converse(apis, load).await?.settle(apis).await;
@@ -90,25 +88,22 @@ pub(crate) fn command(key: &str) -> Builder {
 }
 
 pub(crate) fn configure(config: &mut Value) {
-    let settings = &mut config["group"]["fixed"]["settings"];
-    settings["classes"]["bench"]["extensions"] =
-        json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
+    group::extensions(config)["concurrency"] = json!({"limit": CONVERSATIONS});
 }
 
-pub(crate) async fn serve(upstream: Upstream) -> Result<SocketAddr> {
-    server::start(move |request| apply(upstream.get().copied(), request)).await
+pub(crate) async fn serve(model: &Model) -> Result<SocketAddr> {
+    hook::serve(model, apply).await
 }
 
-async fn apply(upstream: Option<SocketAddr>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {
-    let position = request.headers().get("decree-position").cloned();
+async fn apply(client: ModelClient, request: Request<Incoming>) -> Result<Response<Body>> {
     let body = request.into_body().collect().await?.to_bytes();
     if body == SLOW {
         sleep(SLOW_TIME).await;
     } else if body == CHAT {
-        let response = group::call_model(upstream, position, body).await?;
+        let response = client.call(body).await?;
         let status = response.status();
         response.into_body().collect().await?;
         ensure!(status == 200, "a call returned status {status}");
     }
-    Ok(Response::default())
+    Ok(Response::new(hook::whole("")))
 }

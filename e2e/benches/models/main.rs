@@ -5,6 +5,8 @@
 
 mod fleet;
 mod group;
+mod history;
+mod hook;
 mod keys;
 mod model;
 mod streams;
@@ -59,6 +61,8 @@ enum Part {
     Keys,
     /// The time to the first token, and the longest gap between tokens
     Streams,
+    /// The bytes that the log stores for the 10th and the 100th turn of a conversation
+    History,
     /// The rate and the memory with a thousand conversations
     Thousand,
     /// The same with snapshots and turns of uneven length, and the longest stall
@@ -92,6 +96,9 @@ fn main() -> Result<()> {
     if is_selected(Part::Streams) {
         runtime
             .block_on(streams::run(Rates { clients: vec![1, CONVERSATIONS], ..rates.clone() }, &sidecar))?;
+    }
+    if is_selected(Part::History) {
+        runtime.block_on(history::run(&sidecar))?;
     }
     if is_selected(Part::Thousand) {
         let rates = Rates { clients: vec![thousand::CONVERSATIONS], ..rates };

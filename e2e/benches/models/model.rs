@@ -12,7 +12,6 @@ use decree_bench::server;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::{Request, Response};
-use serde_json::{Value, json};
 use tokio::time::{Instant, Interval, interval_at};
 
 const ANSWER: &str = r#"{"score":0.25}"#;
@@ -44,11 +43,6 @@ impl Model {
     pub(crate) async fn start_streaming(tokens: usize, interval: Duration) -> Result<Self> {
         let address = server::start_streaming(move |request| stream(request, tokens, interval)).await?;
         Ok(Self { address })
-    }
-
-    /// Its entry in the sidecar configuration's `upstreams`, with the name `model`.
-    pub(crate) fn upstream(&self) -> Value {
-        json!({"name": "model", "url": format!("http://{}", self.address), "timeoutMs": 10_000})
     }
 }
 

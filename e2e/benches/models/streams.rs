@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use decree_bench::clients::{Load, Sample};
 use decree_bench::http::HttpConnection;
 use decree_bench::numbers::median;
@@ -13,18 +13,18 @@ use decree_bench::rates::{Rates, with_clients};
 use decree_bench::report::{Row, Series};
 use decree_bench::results::Quantity;
 use decree_bench::rounds::{Turn, turns};
-use decree_bench::server;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::group::{self, CONVERSATIONS, Upstream};
+use crate::group::{self, CONVERSATIONS};
+use crate::hook::{self, Body, ModelClient};
 use crate::model::{EVENT, Model};
 
-const TOKENS: usize = 20;
-const TOKEN_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const TOKENS: usize = 20;
+pub(crate) const TOKEN_INTERVAL: Duration = Duration::from_millis(50);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the clients saw of one answer, or of all answers in a round. Both are in seconds.
@@ -36,7 +36,7 @@ struct Timing {
 
 pub(crate) async fn run(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start_streaming(TOKENS, TOKEN_INTERVAL).await?;
-    let alone = [serve(Arc::new(OnceLock::from(model.address))).await?];
+    let alone = [serve(&model).await?];
     let group = group::start(sidecar, &model, serve, configure).await?;
     let with_decree = async |load| {
         let timing = measure(&group.proxies(), load).await?;
@@ -122,28 +122,25 @@ async fn ask(connection: &mut HttpConnection, user: usize) -> Result<Timing> {
     Ok(Timing { first_token: arrivals[0], longest_gap })
 }
 
-fn configure(config: &mut Value) {
+pub(crate) fn configure(config: &mut Value) {
     let rule = json!({"methods": ["POST"], "pathPrefix": "/chat/"});
     config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Local"}});
     let mut keyed = rule;
     keyed["key"] = json!({"segment": 2});
-    let settings = &mut config["group"]["fixed"]["settings"];
-    settings["classes"]["bench"]["extensions"] = json!({
-        "recorded": ["model"],
-        "streamed": ["model"],
-        "concurrency": {"limit": CONVERSATIONS, "rules": [keyed]},
-    });
+    group::extensions(config)["concurrency"] = json!({"limit": CONVERSATIONS, "rules": [keyed]});
 }
 
-async fn serve(upstream: Upstream) -> Result<SocketAddr> {
-    server::start_streaming(move |request| relay(upstream.get().copied(), request)).await
+async fn serve(model: &Model) -> Result<SocketAddr> {
+    hook::serve(model, apply).await
+}
+
+async fn apply(client: ModelClient, request: Request<Incoming>) -> Result<Response<Body>> {
+    relay(client, request.into_body().collect().await?.to_bytes()).await
 }
 
 /// Responds with the model's answer as it arrives.
-async fn relay(upstream: Option<SocketAddr>, request: Request<Incoming>) -> Result<Response<Incoming>> {
-    let position = request.headers().get("decree-position").cloned();
-    let prompt = request.into_body().collect().await?.to_bytes();
-    let answer = group::call_model(upstream, position, prompt).await?;
+pub(crate) async fn relay(client: ModelClient, prompt: Bytes) -> Result<Response<Body>> {
+    let answer = client.call(prompt).await?;
     let response = Response::builder().status(answer.status()).header("content-type", "text/event-stream");
-    Ok(response.body(answer.into_body())?)
+    Ok(response.body(answer.into_body().boxed())?)
 }

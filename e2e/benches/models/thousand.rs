@@ -2,16 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
 use decree_bench::clients::{Load, Sample};
 use decree_bench::http::HttpConnection;
 use decree_bench::numbers::{percentile, rate, time};
 use decree_bench::rates::Rates;
-use decree_bench::server;
 use decree_bench::sidecars::Group;
 use decree_e2e::util::usage::{Usage, peak_resident_kib};
 use decree_wire::key::MAX_CONCURRENCY;
@@ -22,7 +19,8 @@ use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::group::{self, Upstream};
+use crate::group;
+use crate::hook::{self, Body, ModelClient};
 use crate::model::Model;
 
 pub(crate) const CONVERSATIONS: usize = 1000;
@@ -50,7 +48,7 @@ struct Turn {
 
 pub(crate) async fn run_equal(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start_with_delay_in_prompt().await?;
-    let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
+    let alone = serve(&model).await?;
     let group = group::start(sidecar, &model, serve, configure).await?;
     let replicated = async |group: &&Group, load| {
         let (sample, _) = converse(&group.apis(), &group.pids(), load, equal).await?;
@@ -68,7 +66,7 @@ pub(crate) async fn run_equal(rates: Rates, sidecar: &Path) -> Result<()> {
 /// One round of `duration`, because the default settings take a snapshot only every 10,000 commands.
 pub(crate) async fn run_uneven(duration: Duration, sidecar: &Path) -> Result<()> {
     let model = Model::start_with_delay_in_prompt().await?;
-    let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
+    let alone = serve(&model).await?;
     let load = Load { clients: CONVERSATIONS, duration, is_spread: true };
     let (baseline, baseline_stall) = converse(&[alone], &[], load, uneven).await?;
     let group = group::start(sidecar, &model, serve, configure_snapshots).await?;
@@ -157,10 +155,7 @@ async fn take_turns(server: SocketAddr, user: u32, round: Duration, length: Turn
 }
 
 fn configure(config: &mut Value) {
-    config["upstreams"][0]["timeoutMs"] = json!(TURN_TIMEOUT.as_millis() as u64);
-    let settings = &mut config["group"]["fixed"]["settings"];
-    settings["classes"]["bench"]["extensions"] =
-        json!({"recorded": ["model"], "concurrency": {"limit": MAX_CONCURRENCY}});
+    group::extensions(config)["concurrency"] = json!({"limit": MAX_CONCURRENCY});
 }
 
 fn configure_snapshots(config: &mut Value) {
@@ -168,22 +163,21 @@ fn configure_snapshots(config: &mut Value) {
     config["snapshots"] = json!({"sources": {"bench": {"http": {"save": SAVE_PATH, "load": "/load"}}}});
 }
 
-async fn serve(upstream: Upstream) -> Result<SocketAddr> {
-    server::start(move |request| apply(upstream.get().copied(), request)).await
+async fn serve(model: &Model) -> Result<SocketAddr> {
+    hook::serve(model, apply).await
 }
 
-async fn apply(upstream: Option<SocketAddr>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {
+async fn apply(client: ModelClient, request: Request<Incoming>) -> Result<Response<Body>> {
     if request.uri().path() == SAVE_PATH {
-        return Ok(Response::new(Full::from("{}")));
+        return Ok(Response::new(hook::whole("{}")));
     }
-    let position = request.headers().get("decree-position").cloned();
     let prompt = request.into_body().collect().await?.to_bytes();
     // A health check has no body.
     if !prompt.is_empty() {
-        let response = group::call_model(upstream, position, prompt).await?;
+        let response = client.call(prompt).await?;
         let status = response.status();
         response.into_body().collect().await?;
         ensure!(status == 200, "a call returned status {status}");
     }
-    Ok(Response::default())
+    Ok(Response::new(hook::whole("")))
 }

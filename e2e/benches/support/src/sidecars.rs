@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Group {
     pub(crate) children: Vec<Child>,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
     /// Listener addresses, leader first.
     endpoints: Vec<Endpoints>,
     busy: Busy,
@@ -64,7 +64,8 @@ impl Group {
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
         let mut group =
-            Self::spawn(&vec![sidecar; count], round_trip, &CertificateAuthority::new()?, edit).await?;
+            Self::spawn(&vec![sidecar; count], round_trip, &CertificateAuthority::new()?, edit, |_| {})
+                .await?;
         group.leader_first().await?;
         Ok(group)
     }
@@ -76,12 +77,9 @@ impl Group {
     ) -> Result<(Self, Operator)> {
         let authority = CertificateAuthority::new()?;
         let settings = Cell::new(Value::Null);
-        let without_members = |config| {
-            let mut config = edit(config);
-            settings.set(config["group"]["fixed"].take()["settings"].take());
-            config
-        };
-        let group = Self::spawn(sidecars, Duration::ZERO, &authority, without_members).await?;
+        let remove_members =
+            |config: &mut Value| settings.set(config["group"]["fixed"].take()["settings"].take());
+        let group = Self::spawn(sidecars, Duration::ZERO, &authority, edit, remove_members).await?;
         let peers = group.endpoints.iter().map(|endpoints| endpoints.peers).collect();
         let operator = Operator::new(&authority, peers)?;
         operator.form_group(&settings.take()).await?;
@@ -89,11 +87,13 @@ impl Group {
         Ok((group, operator))
     }
 
+    /// `finish` is the last edit of each configuration. A sidecar expects a hook if the settings have one before that.
     async fn spawn(
         sidecars: &[&Path],
         round_trip: Duration,
         authority: &CertificateAuthority,
         edit: impl Fn(Value) -> Value,
+        finish: impl Fn(&mut Value),
     ) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let endpoint = |number| {
@@ -117,7 +117,10 @@ impl Group {
         for (n, (member_endpoints, sidecar)) in endpoints.iter().zip(sidecars).enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = directory.path().join(n.to_string());
-            let config = edit(config(&members, application));
+            let mut config = edit(config(&members, application));
+            let has_hook =
+                config.pointer("/group/fixed/settings/classes/bench/extensions/deterministic").is_some();
+            finish(&mut config);
             install(&at, &config, authority, &peer(n))?;
             let mut command = Command::new(sidecar);
             command
@@ -127,6 +130,10 @@ impl Group {
                 .env("DECREE_CLASS", "bench")
                 .env("DECREE_RESTART", "Container")
                 .env("DECREE_LOG", "error");
+            if has_hook {
+                // The application plays the hook's part itself, so any runtime will do.
+                command.env("DECREE_DETERMINISTIC", "node");
+            }
             for flag in ["document", "state", "run"] {
                 command.arg(format!("--{flag}")).arg(at.join(flag));
             }
@@ -137,7 +144,7 @@ impl Group {
             command.stdout(std::io::stderr());
             children.push(command.spawn().with_context(|| format!("start {}", sidecar.display()))?);
         }
-        Ok(Self { children, _directory: directory, endpoints, busy })
+        Ok(Self { children, directory, endpoints, busy })
     }
 
     /// Waits until all members are voters, then moves the leader to the front.
@@ -200,9 +207,9 @@ impl Group {
         sample.settle(&self.apis()).await
     }
 
-    /// The address of the local API of the member that was configured as `number`.
-    pub fn api(&self, number: usize) -> Option<SocketAddr> {
-        self.endpoints.iter().find(|endpoints| endpoints.number == number).map(|endpoints| endpoints.api)
+    /// The directory with the leader's state.
+    pub fn leader_state(&self) -> PathBuf {
+        self.directory.path().join(self.endpoints[0].number.to_string()).join("state")
     }
 
     /// The local APIs, leader first.
