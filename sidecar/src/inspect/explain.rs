@@ -167,7 +167,7 @@ impl Effects {
         let mut transcripts = BTreeMap::new();
         for (verdict, decided) in &decision.classes {
             outcomes.await_record(verdict, position);
-            let records = decided.iter().all(|decided| !decided.recording().upstreams.is_empty());
+            let records = decided.iter().all(|decided| decided.settings.class.extensions.records_calls());
             if records && matches!(verdict.result, CommandResult::Ordered | CommandResult::Skipped) {
                 let span = decided
                     .as_ref()

@@ -639,8 +639,9 @@ mod tests {
 
     #[test]
     fn a_missing_call_is_blamed_on_its_request_and_no_advice_hides_a_difference() {
-        let missing = call_not_recorded(Position(9), "POST /", "llm").message;
-        assert!(missing.contains("the request to upstream llm has changed"), "{missing}");
+        let missing =
+            call_not_recorded(Position(9), "POST /", "the call to upstream llm has changed").message;
+        assert!(missing.contains("(POST /), the call to upstream llm has changed. Go back"), "{missing}");
         for message in [missing, not_deterministic(Position(9), None).message] {
             let misleading = ["clock", "time", "app.deterministic", "digest"];
             assert!(!misleading.iter().any(|word| message.contains(word)), "{message}");

@@ -93,6 +93,8 @@ mod tests {
         "upstreams.sigv4",
         "upstreams.tls",
         "upstreams.useProxy",
+        // A backtest stores nothing.
+        "storePrompts",
         // They are tuned for the cluster's load, storage and upstreams.
         "failureDetection",
         "overload",

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_can_choose_generator_2_or_4_to_7() {
+    fn a_class_can_choose_generator_2_or_4_to_8() {
         let validated = |generator: &str| {
             let app = format!("{{port: 80, deterministic: {{runtime: Node, generator: {generator}}}}}");
             let agent = serde_yaml::from_str(&format!("{{class: a, app: {app}}}")).unwrap();
@@ -338,8 +338,13 @@ mod tests {
             let settings = hook(&agent, &mut errors).unwrap();
             errors.into_message().map_or(Ok(settings.generator), Err)
         };
-        assert_eq!(["null", "2", "4", "5", "6", "7"].map(validated), [7, 2, 4, 5, 6, 7].map(Ok));
-        assert!(validated("3").unwrap_err().contains("generator must be 2, 4, 5, 6 or 7"));
+        assert_eq!(["null", "2", "4", "5", "6", "7", "8"].map(validated), [8, 2, 4, 5, 6, 7, 8].map(Ok));
+        assert!(validated("3").unwrap_err().contains("generator must be 2, or 4 to 8"));
+        for address in ["db", "https://db:443", "*.db:443", "a b:1"] {
+            let message = validated(&format!("8, allowDirect: ['{address}']")).unwrap_err();
+            assert!(message.contains("such as sts.amazonaws.com:443"), "{message}");
+        }
+        assert_eq!(validated("8, allowDirect: ['a_b:443', '[::1]:25']"), Ok(8));
     }
 
     #[test]

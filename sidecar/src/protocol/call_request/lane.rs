@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::hash;
+use super::hash::hash;
 
 const TAG_LENGTH: usize = 8;
 

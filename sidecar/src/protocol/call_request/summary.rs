@@ -8,7 +8,9 @@ use decree_wire::shown::truncate;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{CallRequest, hash, prompt, split_credentials};
+use super::content::{CallRequest, split_credentials};
+use super::hash::hash;
+use super::prompt;
 
 const MAX_PATH_CHARS: usize = 200;
 const MAX_FIELDS: usize = 24;
@@ -166,7 +168,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::protocol::call_request::tests::with_request;
+    use crate::protocol::call_request::content::with_request;
 
     fn summary(line: &str, body: &str) -> RequestSummary {
         with_request(line, &[("authorization", "Bearer hunter2")], body, |request| {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error_event::ends_with_error;
 use super::stream::{StreamEnd, StreamHead, Unit};
-use crate::protocol::call_request::hash;
+use crate::protocol::call_request::hash::hash;
 use crate::protocol::note::CallId;
 use crate::util::buffer::{Buffer, BufferPool};
 

@@ -18,7 +18,10 @@ const SCAN_CHUNK: usize = 256;
 const MAX_GAP: u64 = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct IdentityIndex(Vec<Part>);
+pub(super) struct IdentityIndex {
+    parts: Vec<Part>,
+    floor: Position,
+}
 
 #[derive(Debug)]
 struct Part {
@@ -54,32 +57,34 @@ fn split(&IdentityKey([a, b, c, d, e, f, g, h, i, j, ..]): &IdentityKey) -> (u64
 
 impl IdentityIndex {
     pub(super) fn insert(&mut self, key: &IdentityKey, position: Position) {
-        if self.0.iter().any(|part| part.highest >= position.0) && self.candidates(key).contains(&position) {
+        if self.parts.iter().any(|part| part.highest >= position.0)
+            && self.candidates(key).contains(&position)
+        {
             return;
         }
-        if self.0.last().is_none_or(|part| part.tags.len() >= PART_POSITIONS) {
-            self.0.push(Part {
+        if self.parts.last().is_none_or(|part| part.tags.len() >= PART_POSITIONS) {
+            self.parts.push(Part {
                 filter: BloomFilter::with_num_bits(FILTER_BITS).expected_items(PART_POSITIONS),
                 tags: Vec::with_capacity(PART_POSITIONS + MAX_GAP as usize),
                 runs: Vec::new(),
                 highest: 0,
             });
         }
-        let Some(part) = self.0.last_mut() else { return };
+        let Some(part) = self.parts.last_mut() else { return };
         let (hash, tag) = split(key);
         part.filter.insert_hash(hash);
         part.push(position.0, tag);
     }
 
     pub(super) fn may_contain(&self, key: &IdentityKey) -> bool {
-        self.0.iter().any(|part| part.filter.contains_hash(split(key).0))
+        self.parts.iter().any(|part| part.filter.contains_hash(split(key).0))
     }
 
     /// Every position of the identity and a few others, in order.
     pub(super) fn candidates(&self, key: &IdentityKey) -> Vec<Position> {
         let (hash, tag) = split(key);
         let mut found = Vec::new();
-        for part in self.0.iter().filter(|part| part.filter.contains_hash(hash)) {
+        for part in self.parts.iter().filter(|part| part.filter.contains_hash(hash)) {
             for (chunk, tags) in
                 part.tags.chunks(SCAN_CHUNK).enumerate().filter(|(_, tags)| tags.contains(&tag))
             {
@@ -87,13 +92,15 @@ impl IdentityIndex {
                 found.extend(indexes.map(|(index, _)| Position(part.position(index))));
             }
         }
+        found.retain(|position| *position >= self.floor);
         found.sort_unstable();
         found
     }
 
-    /// Drops the parts that cover only positions before `floor`.
-    pub(super) fn forget_before(&mut self, Position(floor): Position) {
-        self.0.retain(|part| part.highest >= floor);
+    /// Leaves out the positions before `floor`, and drops the parts that have no other.
+    pub(super) fn forget_before(&mut self, floor: Position) {
+        self.floor = floor;
+        self.parts.retain(|part| part.highest >= floor.0);
     }
 }
 
@@ -125,7 +132,7 @@ mod tests {
         }
         let others = (0..10_000).filter(|n| index.may_contain(&key(end + n))).count();
         assert!(others < 300, "{others} false positives in 10,000");
-        assert_eq!(index.0.len(), 4, "expired parts are dropped");
+        assert_eq!(index.parts.len(), 4, "expired parts are dropped");
     }
 
     #[test]
@@ -138,6 +145,6 @@ mod tests {
         index.insert(&key(2000), Position(5));
         assert!((0..2000).all(|n| index.candidates(&key(n)).contains(&position(n))));
         assert!(index.candidates(&key(2000)).contains(&Position(5)));
-        assert_eq!((index.0.len(), index.0[0].tags.len()), (1, 2001));
+        assert_eq!((index.parts.len(), index.parts[0].tags.len()), (1, 2001));
     }
 }

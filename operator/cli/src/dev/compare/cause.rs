@@ -164,6 +164,10 @@ impl Evidence {
     pub(super) fn about_calls(&self) -> String {
         match (self.unrecorded.first(), self.recorded.first()) {
             _ if self.suspect_call().is_some() => String::new(),
+            (None, _) if self.generator.is_some_and(|generator| Capability::AllCalls.is_in(generator)) => {
+                "The hook records HTTP calls, but cannot see those of native code or of child processes."
+                    .into()
+            }
             (Some(name), _) => {
                 format!("If the values come from upstream {name}, record its calls with --record {name}.")
             }
@@ -340,7 +344,7 @@ mod tests {
             for generator in [2, 3, 4, 5] {
                 let advice = hooked(trial, generator).explain(pattern).unwrap();
                 assert!(advice.contains(cause), "{advice}");
-                assert_eq!(advice.contains("generator to 7"), generator < 4, "{advice}");
+                assert_eq!(advice.contains("generator to 8"), generator < 4, "{advice}");
             }
         }
     }

@@ -2,10 +2,6 @@
 
 use decree_crds::DecisionEngine;
 
-/// Variables with a private CA that the application's clients read, and the sidecar does not.
-const CA_VARIABLES: [&str; 4] =
-    ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"];
-
 /// `variable` reads the environment.
 pub(in crate::dev) fn warnings(
     engine: &DecisionEngine,
@@ -27,19 +23,6 @@ pub(in crate::dev) fn warnings(
         warnings.push(format!(
             "warning: {name} is set, so without the hook, calls to the sidecar may go to that proxy. Add 127.0.0.1 to \
              NO_PROXY."
-        ));
-    }
-
-    let needs_system_roots = upstreams.iter().any(|upstream| {
-        upstream.match_url.is_some() && upstream.url.starts_with("https://") && upstream.tls.is_none()
-    });
-    if let Some((name, _)) = first_set(&CA_VARIABLES)
-        && needs_system_roots
-        && first_set(&["SSL_CERT_FILE", "SSL_CERT_DIR"]).is_none()
-    {
-        warnings.push(format!(
-            "warning: the sidecar makes the recorded calls, and does not read {name}. If they need a private CA, set \
-             SSL_CERT_FILE."
         ));
     }
     warnings
@@ -68,12 +51,5 @@ mod tests {
         assert!(warned(&Value::Null, &[proxy, ("NO_PROXY", "localhost")]).contains("HTTP_PROXY is set"));
         assert_eq!(warned(&Value::Null, &[proxy, ("NO_PROXY", "localhost, 127.0.0.1")]), "");
         assert_eq!(warned(&json!({"runtime": "Node"}), &[proxy]), "");
-    }
-
-    #[test]
-    fn a_ca_that_only_the_application_reads_is_named() {
-        let own = ("NODE_EXTRA_CA_CERTS", "ca.pem");
-        assert!(warned(&Value::Null, &[own]).contains("does not read NODE_EXTRA_CA_CERTS"));
-        assert_eq!(warned(&Value::Null, &[own, ("SSL_CERT_FILE", "ca.pem")]), "");
     }
 }

@@ -4,8 +4,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::features::calls::difference::DIFFERENCE_TIMEOUT;
+use crate::protocol::call_request::content::with_request;
 use crate::protocol::call_request::summary::RequestSummary;
-use crate::protocol::call_request::tests::with_request;
 
 /// A call by `task`, with `user`'s credentials. The upstream responds with that name and the call's number.
 #[derive(Clone, Copy)]

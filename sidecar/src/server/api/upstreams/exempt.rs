@@ -75,7 +75,7 @@ fn parameter(request: CallRequest<'_>, name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::call_request::tests::with_request;
+    use crate::protocol::call_request::content::with_request;
 
     #[test]
     fn only_a_processs_own_credentials_and_downloads_are_exempt() {
