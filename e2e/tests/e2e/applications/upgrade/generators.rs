@@ -1,5 +1,5 @@
 //! Logs that earlier releases wrote with generators 1 to 7 replay with their values and their recorded calls, also once
-//! the upstream's calls are routed and streamed.
+//! the upstream's calls are streamed and every other call is recorded too.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::parts::{Parts, Release};
-use decree_wire::hook::DEFAULT_GENERATOR;
+use decree_wire::hook::{Capability, DEFAULT_GENERATOR};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -15,15 +15,17 @@ use crate::applications::session::Session;
 use crate::applications::streamed_conversation::services::Services;
 use crate::applications::{problems, programs, run};
 
-/// For each POST, stores random values and the time from before and after a call, and the call's streamed response.
+/// For each POST, stores random values and the time from before and after a call, and the call's streamed response. The
+/// call goes to the URL in the body, or else to the upstream `model`.
 const NODE: &str = "
 const draw = () => [Math.random(), require('node:crypto').randomUUID(), Date.now()];
 const notes = [];
 require('node:http').createServer(async (request, response) => {
   if (request.method === 'POST') {
+    const url = await require('node:stream/consumers').text(request);
     const before = draw();
     const body = JSON.stringify({ step: 'answer', question: request.url, before });
-    const answer = await fetch('http://' + process.env.DECREE_API + '/v1/upstreams/model/', { method: 'POST', body });
+    const answer = await fetch(url || 'http://' + process.env.DECREE_API + '/v1/upstreams/model/', { method: 'POST', body });
     notes.push([before, await answer.text(), draw()]);
   }
   response.end(JSON.stringify(notes));
@@ -37,9 +39,10 @@ def draw() -> list[object]:
     return [random.random(), str(uuid.uuid4()), time.time()]
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self) -> None:
+        url = self.rfile.read(int(self.headers.get('Content-Length', 0))).decode()
         before = draw()
         body = json.dumps({'step': 'answer', 'question': self.path, 'before': before}).encode()
-        answer = urllib.request.urlopen('http://' + os.environ['DECREE_API'] + '/v1/upstreams/model/', body)
+        answer = urllib.request.urlopen(url or 'http://' + os.environ['DECREE_API'] + '/v1/upstreams/model/', body)
         notes.append([before, answer.read().decode(), draw()])
         self.do_GET()
     def do_GET(self) -> None:
@@ -88,7 +91,9 @@ fn replay(release: Release, project: &Project, generators: &[u32]) -> Result<()>
     let mut released = Vec::new();
     for &generator in generators {
         let session = project.start(&old, "original", generator, &[])?;
-        released = project.add_note(&session, &released).with_context(|| format!("generator {generator}"))?;
+        released = project
+            .add_note(&session, generator, &released)
+            .with_context(|| format!("generator {generator}"))?;
         let export = ["export", "--state-dir=original", "-o", &format!("{generator}.decree")];
         run(Command::new(&old).args(export).current_dir(&project.directory))?;
     }
@@ -96,13 +101,15 @@ fn replay(release: Release, project: &Project, generators: &[u32]) -> Result<()>
     let from = format!("--from={last}.decree");
 
     let imported = project.start(&new, "imported", DEFAULT_GENERATOR, &[&from])?;
-    project.add_note(&imported, &released).context("the export")?;
+    project.add_note(&imported, DEFAULT_GENERATOR, &released).context("the export")?;
     drop(imported);
     let mut notes = released;
-    for generator in [last, DEFAULT_GENERATOR] {
+    // The last start replays commands from before and after the rise.
+    for generator in [last, DEFAULT_GENERATOR, DEFAULT_GENERATOR] {
         let session = project.start(&new, "original", generator, &[])?;
-        notes =
-            project.add_note(&session, &notes).with_context(|| format!("the directory with {generator}"))?;
+        notes = project
+            .add_note(&session, generator, &notes)
+            .with_context(|| format!("the directory with {generator}"))?;
     }
     Ok(())
 }
@@ -141,7 +148,7 @@ impl Project {
             }
             _ => class["app"]["deterministic"]["generator"] = json!(generator),
         }
-        if generator == DEFAULT_GENERATOR {
+        if Capability::StreamedCalls.is_in(generator) {
             upstream["matchUrl"] = json!(url);
             upstream["stream"] = json!(true);
         }
@@ -164,9 +171,12 @@ impl Project {
     }
 
     /// Adds a note to the `earlier` ones, which every copy must have replayed. Returns all of them.
-    fn add_note(&self, session: &Session, earlier: &[Value]) -> Result<Vec<Value>> {
+    fn add_note(&self, session: &Session, generator: u32, earlier: &[Value]) -> Result<Vec<Value>> {
         let id = uuid::Uuid::new_v4().to_string();
-        let (status, body) = session.write("POST", &format!("/notes/{id}"), &id, "")?;
+        // Every copy would repeat a call to this URL if the command still had an earlier generator.
+        let undeclared = format!("{}/undeclared", self.services.url);
+        let url = if Capability::AllCalls.is_in(generator) { undeclared.as_str() } else { "" };
+        let (status, body) = session.write("POST", &format!("/notes/{id}"), &id, url)?;
         ensure!(status == 200, "{status} {body}");
         let notes: Vec<Value> = serde_json::from_str(&body)?;
         ensure!(

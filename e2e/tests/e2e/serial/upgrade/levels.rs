@@ -9,7 +9,6 @@ use decree_e2e::fixtures::agents::status_of;
 use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::Release;
-use decree_wire::hook::DEFAULT_GENERATOR;
 use serde_json::{Value, json};
 
 use super::{OLD, PIN, TIMEOUT, ensure_no_alarm, upgrade_operator, wait_log_level, with_previous_release};
@@ -33,6 +32,8 @@ const ENGINES: [Engine; 5] = [ON_RAFT, ON_KAFKA, OUTDATED, PINNED, KEYED];
 
 /// The newest level that the pods support. They keep the release's sidecar.
 const NEWEST_LEVEL: u32 = Release::PREVIOUS.level;
+/// The newest generator of that level.
+const NEWEST_GENERATOR: u32 = 7;
 const PENDING: &str = "ProtocolLevelPending";
 
 #[test]
@@ -44,8 +45,8 @@ fn an_old_log_rises_unasked_unless_a_pin_or_its_keys_hold_it() -> Result<()> {
             annotate(namespace, PINNED, &format!("{PIN}={}", PINNED.level))?;
             upgrade_operator(cluster)?;
 
-            wait_raised(namespace, ON_RAFT, DEFAULT_GENERATOR)?;
-            wait_raised(namespace, ON_KAFKA, DEFAULT_GENERATOR)?;
+            wait_raised(namespace, ON_RAFT, NEWEST_GENERATOR)?;
+            wait_raised(namespace, ON_KAFKA, NEWEST_GENERATOR)?;
             wait_raised(namespace, OUTDATED, 4)?;
             namespace.wait_engine_reason(OUTDATED.name, "GeneratorOutdated", TIMEOUT)?;
             lift_pin(namespace)?;
@@ -114,7 +115,7 @@ fn lift_pin(namespace: &Namespace) -> Result<()> {
     namespace.wait_engine_reason(PINNED.name, "ProtocolLevelPinned", TIMEOUT)?;
 
     annotate(namespace, PINNED, &format!("{PIN}-"))?;
-    wait_raised(namespace, PINNED, DEFAULT_GENERATOR)
+    wait_raised(namespace, PINNED, NEWEST_GENERATOR)
 }
 
 fn accept_keys(namespace: &Namespace) -> Result<()> {
