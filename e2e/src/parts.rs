@@ -258,6 +258,11 @@ impl Parts {
         Ok(self.ensure_part(&node::pouchdb_recipe(), progress, node::build)?.join("node_modules"))
     }
 
+    /// Only the TypeScript SDK of the Model Context Protocol. Returns its `node_modules`.
+    pub fn ensure_mcp_sdk(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::mcp_sdk_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
     /// Only Azurite, the emulator of Azure Blob Storage. Returns its `node_modules`.
     pub fn ensure_azurite(&self, progress: &Progress) -> Result<PathBuf> {
         Ok(self.ensure_part(&node::azurite_recipe(), progress, node::build)?.join("node_modules"))

@@ -30,6 +30,11 @@ pub(super) fn pouchdb_recipe() -> Recipe {
     }
 }
 
+pub(super) fn mcp_sdk_recipe() -> Recipe {
+    let manifest = r#"{"private": true, "dependencies": {"@modelcontextprotocol/sdk": "1.32.3"}}"#;
+    Recipe { name: "mcp-sdk", version: "1.32.3", files: vec![("package.json", manifest)], flags: Vec::new() }
+}
+
 /// Later versions need Node.js 22.
 pub(super) fn azurite_recipe() -> Recipe {
     let manifest = r#"{"private": true, "dependencies": {"azurite": "3.35.0"}}"#;

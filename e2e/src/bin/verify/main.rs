@@ -256,6 +256,9 @@ fn fetch_parts(
     if selected("guarantees::snapshots::azure::") {
         cluster.parts().ensure_azurite(progress)?;
     }
+    if selected("guarantees::streamed_conversation::") {
+        cluster.parts().ensure_mcp_sdk(progress)?;
+    }
     if selected("serial::refunds::") {
         cluster.parts().ensure_refunds(progress)?;
     }

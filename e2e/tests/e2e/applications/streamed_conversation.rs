@@ -1,4 +1,4 @@
-//! An unmodified assistant streams its model's answers and calls its tool once, through faults on Raft.
+//! An unmodified assistant streams its model's answers and runs each MCP tool once, through faults on Raft.
 
 pub(crate) mod client;
 pub(crate) mod scenario;
@@ -12,9 +12,9 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::session::{Session, until};
+use super::session::{Agent, Session, until};
 use super::{problems, programs, restore_second_agent, run, start};
-use scenario::{AGENT, Deployment, Snapshots};
+use scenario::{Deployment, Snapshots};
 use services::Services;
 
 #[test]
@@ -48,9 +48,10 @@ fn with_copies(
     let file = directory.path().join("engine.json");
     std::fs::write(&file, scenario::engine(&services, snapshots).to_string())?;
     let manifest = format!("-f{}", file.display());
-    let variable = format!("SERVICES_URL={}", services.url);
+    let command = scenario::application(&services)?;
     // A copy that reorders commands would delay its clients' tokens.
-    let arguments = [&manifest, "--no-reorder", "--start-timeout=90", "--", "env", &variable, "node", AGENT];
+    let flags = [&manifest, "--no-reorder", "--start-timeout=90", "--"];
+    let arguments = [&flags[..], &command.each_ref().map(String::as_str)].concat();
     let session = start(directory.path(), &arguments)?;
     test(&Dev { session, directory: directory.path() }, &services)
 }
@@ -61,6 +62,10 @@ struct Dev<'a> {
 }
 
 impl Dev<'_> {
+    fn agent(&self, name: &str) -> Result<Agent> {
+        self.session.agents()?.into_iter().find(|agent| agent.name == name).context("find the agent")
+    }
+
     fn wait_output(&self, text: &str) -> Result<()> {
         until(text, || Ok(self.session.output().contains(text).then_some(())))
     }
@@ -84,14 +89,18 @@ impl Deployment for Dev<'_> {
         })?;
         // A rebuild would hide an alarm from the status.
         let output = self.session.output();
-        for alarm in ["DIVERGED", "Disputed", "NotDeterministic", "DirectCall"] {
+        for alarm in ["DIVERGED", "Disputed", "NotDeterministic", "DirectCall", "CallRefused"] {
             ensure!(!output.contains(alarm), "{output}");
         }
         Ok(states)
     }
 
+    fn read(&self, name: &str, path: &str) -> Result<Value> {
+        self.agent(name)?.get(path)
+    }
+
     fn kill(&self, name: &str) -> Result<()> {
-        self.session.agents()?.iter().find(|agent| agent.name == name).context("find the agent")?.kill()
+        self.agent(name)?.kill()
     }
 
     fn applications(&self) -> Result<BTreeMap<String, u64>> {

@@ -1,5 +1,5 @@
-//! An unmodified assistant streams its model's answers and calls its tool once, through faults on Kafka. A call that
-//! bypasses the sidecar is reported.
+//! An unmodified assistant streams its model's answers and runs each MCP tool once, through faults on Kafka and on Raft. A
+//! connection that cannot be recorded is refused.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,19 +23,26 @@ use crate::applications::streamed_conversation::services::{self, Services};
 
 const PODS: usize = 3;
 const SERVICES: &str = "services:8000";
+const REFUSED: &str = "CallRefused";
 /// So rare that only the test takes snapshots.
 const SNAPSHOT_EVERY: u64 = 100_000;
 
 #[test]
 #[ignore = "needs a cluster and Node: cargo verify"]
 fn the_pods_stay_equal_through_kills_a_restore_of_commands_and_an_export_on_kafka() -> Result<()> {
-    converse(Snapshots::Commands)
+    converse(Snapshots::Commands, Backend::Kafka)
 }
 
 #[test]
 #[ignore = "needs a cluster and Node: cargo verify"]
 fn the_pods_stay_equal_through_kills_a_restore_a_handover_and_an_export_on_kafka() -> Result<()> {
-    converse(Snapshots::State)
+    converse(Snapshots::State, Backend::Kafka)
+}
+
+#[test]
+#[ignore = "needs a cluster and Node: cargo verify"]
+fn the_pods_stay_equal_through_kills_a_restore_a_handover_and_an_export_on_raft() -> Result<()> {
+    converse(Snapshots::State, Backend::Raft)
 }
 
 #[test]
@@ -52,24 +59,29 @@ fn the_sidecars_containers_restart_without_a_broken_turn_or_a_rebuild_on_raft() 
 
 #[test]
 #[ignore = "needs a cluster and Node: cargo verify"]
-fn a_direct_call_is_reported_until_its_address_is_accepted() -> Result<()> {
-    TestCluster::of_test()?.in_namespace("direct-call", |namespace| {
+fn a_connection_is_refused_until_its_address_is_allowed() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("refused-call", |namespace| {
         let (services, pod_address) = start_services(namespace)?;
         let engine = scenario::engine(&services, Snapshots::Commands);
         namespace.apply_on(engine, Backend::Raft)?;
         let service = Client::new(start_agents(namespace, &services)?);
         let notify = |id: &str, address: &str| {
-            let body = format!("http://{address}/private-path?private-query");
-            service.send_acknowledged(&Request { body, ..Request::post_token("/notify/ann", id) }, TIMEOUT)
+            let body = format!("{address} {id}");
+            service.send(&Request { body, ..Request::post_token("/notify/ann?private-query", id) })
+        };
+        let ensure_refused = |id: &str, address: &str| {
+            // The handler's 503 is the command's outcome, so it has a position.
+            let reply = notify(id, address)?;
+            let refusal = format!("Decree refused this command's connection to {address}");
+            ensure!(reply.status == 503 && reply.body.contains(&refusal), "{reply:?}");
+            reply.position()
         };
 
-        notify("first", SERVICES)?;
-        let condition = namespace.wait_engine_reason(ENGINE, "DirectCall", TIMEOUT)?;
+        ensure_refused("first", SERVICES)?;
+        let condition = namespace.wait_engine_reason(ENGINE, REFUSED, TIMEOUT)?;
         let message = message_of(&condition);
-        ensure!(
-            [SERVICES, "POST /notify", "allowDirect"].iter().all(|text| message.contains(text)),
-            "{message}"
-        );
+        let expected = [SERVICES, "POST /notify", "subscription", "allowDirect"];
+        ensure!(expected.iter().all(|text| message.contains(text)), "{message}");
         ensure!(!message.contains("private"), "{message}");
 
         let agents = namespace.wait_agents(ENGINE, PODS, TIMEOUT)?;
@@ -80,32 +92,41 @@ fn a_direct_call_is_reported_until_its_address_is_accepted() -> Result<()> {
         let path = "/spec/agents/0/app/deterministic/allowDirect";
         let patch = json!([{"op": "add", "path": path, "value": [SERVICES]}]).to_string();
         namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch])?;
-        namespace.wait("DirectCall to clear", TIMEOUT, || {
+        namespace.wait("CallRefused to clear", TIMEOUT, || {
             // Each pod gets the new configuration at another time.
             for agent in &agents {
                 let problems = agent.status()?["troubles"].to_string();
-                ensure!(!problems.contains("DirectCall"), "{}: {problems}", agent.pod);
+                ensure!(!problems.contains(REFUSED), "{}: {problems}", agent.pod);
             }
             let conditions = namespace.get_json("decisionengine", ENGINE)?["status"]["conditions"].take();
             let all = conditions.as_array().context("find the conditions")?;
-            ensure!(all.iter().all(|condition| condition["reason"] != "DirectCall"), "{conditions}");
+            ensure!(all.iter().all(|condition| condition["reason"] != REFUSED), "{conditions}");
             Ok(Some(()))
         })?;
 
-        // Only the accepted address is exempt.
-        notify("accepted", SERVICES)?;
-        notify("other", &pod_address)?;
+        // Only the allowed address is exempt.
+        let reply = notify("allowed", SERVICES)?;
+        ensure!(reply.status == 200, "{reply:?}");
+        ensure_refused("other", &pod_address)?;
         namespace.wait("a report of only the other address", TIMEOUT, || {
-            let condition = namespace.wait_engine_reason(ENGINE, "DirectCall", TIMEOUT)?;
+            let condition = namespace.wait_engine_reason(ENGINE, REFUSED, TIMEOUT)?;
             let message = message_of(&condition);
             ensure!(message.contains(&pod_address) && !message.contains(SERVICES), "{message}");
             Ok(Some(()))
-        })
+        })?;
+
+        // The log has `allowDirect`, so a new pod's replay is refused the first connection too.
+        namespace.wait_equal_digests(&agents, TIMEOUT)?;
+        namespace.delete_pod(&agents[0].pod)?;
+        namespace.wait_equal_digests(&namespace.wait_agents(ENGINE, PODS, TIMEOUT)?, TIMEOUT)?;
+        let notices: Vec<String> = services.calls()?.into_iter().map(|call| call.question).collect();
+        ensure!(notices == ["allowed"; PODS + 1], "{notices:?}");
+        Ok(())
     })
 }
 
-fn converse(snapshots: Snapshots) -> Result<()> {
-    with_pods(snapshots, Backend::Kafka, |pods, services| scenario::converse(pods, services, snapshots))
+fn converse(snapshots: Snapshots, backend: Backend) -> Result<()> {
+    with_pods(snapshots, backend, |pods, services| scenario::converse(pods, services, snapshots))
 }
 
 fn with_pods(
@@ -128,12 +149,13 @@ fn with_pods(
 fn start_services(namespace: &Namespace) -> Result<(Services, String)> {
     // The hook's values depend on the name of the application's file, so it must be the one that opens the export.
     let image = Image::of_binary(&namespace.cluster().image(ENGINE), &Parts::node()?)?
-        .with_file("agent.cjs", std::fs::read(AGENT)?);
+        .with_file("agent.cjs", std::fs::read(AGENT)?)
+        .with_directory("node_modules", &services::node_modules()?)?;
     images::load(namespace.cluster(), &image)?;
     let arguments = ["-e", services::SOURCE, "0.0.0.0", "8000"];
     let address = format!("{}:8000", namespace.start_server("services", image.name(), &arguments, 8000)?);
-    let client = Client::new(format!("http://{address}"));
-    Ok((Services::running(&format!("http://{SERVICES}"), client), address))
+    // The application that opens the export connects to the MCP server from this machine, which cannot resolve a Service.
+    Ok((Services::running(&format!("http://{address}")), address))
 }
 
 /// Returns the URL of their Service.
@@ -186,6 +208,10 @@ impl Deployment for Pods<'_> {
             Ok(Some(()))
         })?;
         Ok(states)
+    }
+
+    fn read(&self, pod: &str, path: &str) -> Result<Value> {
+        Agent::of_pod(&self.namespace.get_json("pod", pod)?)?.replicated().get_json(path)
     }
 
     fn kill(&self, pod: &str) -> Result<()> {

@@ -1,6 +1,6 @@
 //! The conversations and faults that the tests on loopback and on a cluster share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -12,12 +12,14 @@ use decree_e2e::util::wait;
 use serde_json::{Value, json};
 
 use super::client::{Answer, TIMEOUT, ask};
-use super::services::{Call, Services, TOKENS};
+use super::services::{Call, Services, TOKENS, TOOLS, node_modules};
 use crate::applications::{problems, programs, run, start};
 
 pub(crate) const ENGINE: &str = "assistant";
 pub(crate) const AGENT: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/applications/streamed_conversation/agent.cjs");
+/// The calls of a turn that nothing interrupts.
+const STEPS: &[&str] = &["plan", "tool", "tool", "answer"];
 
 /// What a snapshot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,8 @@ pub(crate) trait Deployment {
     fn url(&self) -> &str;
     /// Waits until all copies are ready, have equal digests and report no problem. Returns their states.
     fn states(&self) -> Result<Vec<Value>>;
+    /// Sends a GET that only this agent's application serves.
+    fn read(&self, agent: &str, path: &str) -> Result<Value>;
     /// Kills an agent's sidecar and application, without a chance to finish anything.
     fn kill(&self, agent: &str) -> Result<()>;
     /// Each agent's name, and a number that changes when its application restarts.
@@ -49,12 +53,18 @@ pub(crate) trait Deployment {
     fn export(&self, file: &Path) -> Result<()>;
 }
 
+/// The command that runs `agent.cjs` on this machine.
+pub(crate) fn application(services: &Services) -> Result<[String; 5]> {
+    let url = format!("SERVICES_URL={}", services.url);
+    let modules = format!("NODE_PATH={}", node_modules()?.display());
+    Ok(["env".into(), url, modules, "node".into(), AGENT.into()])
+}
+
 /// An engine for `agent.cjs` on Raft. The application keeps the URLs of its services.
+///
+/// With [`Snapshots::State`] it declares no upstream. Otherwise it declares the model, so that the faults also hit the
+/// calls of an upstream.
 pub(crate) fn engine(services: &Services, snapshots: Snapshots) -> Value {
-    let upstream = |name: &str, stream: bool| {
-        let url = format!("{}/{name}", services.url);
-        json!({"name": name, "url": url, "matchUrl": url, "timeout": "5m", "record": true, "stream": stream})
-    };
     let rules = ["/stream/", "/whole/", "/notify/"]
         .map(|prefix| json!({"methods": ["POST"], "pathPrefix": prefix, "key": {"segment": 2}}));
     let mut class = json!({
@@ -66,21 +76,21 @@ pub(crate) fn engine(services: &Services, snapshots: Snapshots) -> Value {
         class["snapshot"] = json!({"http": {"save": "/state", "load": "/restore"}});
         class["rollout"] = json!({"strategy": "Handover"});
     }
-    json!({
-        "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": ENGINE},
-        "spec": {
-            "consensusGroup": {"name": ENGINE},
-            "snapshots": {},
-            "upstreams": [upstream("model", true), upstream("tools", false)],
-            "agents": [class],
-        },
-    })
+    let mut spec = json!({"consensusGroup": {"name": ENGINE}, "snapshots": {}, "agents": [class]});
+    if snapshots == Snapshots::Commands {
+        let url = format!("{}/model", services.url);
+        spec["upstreams"] = json!([
+            {"name": "model", "url": url, "matchUrl": url, "timeout": "5m", "record": true, "stream": true},
+        ]);
+    }
+    json!({"apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": ENGINE}, "spec": spec})
 }
 
 /// Holds two conversations through every fault, and compares the copies with the clients' responses after each.
 pub(crate) fn converse(deployment: &dyn Deployment, services: &Services, snapshots: Snapshots) -> Result<()> {
     let mut scenario = Scenario { deployment, services, turns: BTreeMap::new(), last_command: 0 };
     scenario.overlap().context("overlap")?;
+    scenario.read_at_each_copy().context("the reads")?;
     scenario.break_a_streamed_answer("held-before-restore").context("the first kill")?;
     if snapshots == Snapshots::Commands {
         scenario.break_a_whole_answer("held-and-retried").context("the second kill")?;
@@ -133,6 +143,22 @@ impl Scenario<'_> {
         self.ensure_equal()
     }
 
+    /// A read uses up a request ID in one copy's MCP client. Each copy in turn serves another number of reads, so that no two
+    /// number the next turn's calls alike, whichever of them makes those.
+    fn read_at_each_copy(&mut self) -> Result<()> {
+        for (reads, agent) in (1..).zip(self.deployment.applications()?.into_keys()) {
+            for _ in 0..reads {
+                let tools = self.deployment.read(&agent, "/tools")?;
+                ensure!(tools == json!(TOOLS), "{agent} lists {tools}");
+            }
+            let sessions = self.services.sessions()?;
+            let own = sessions.iter().rfind(|session| session.owner == agent).context("find the session")?;
+            ensure!(own.listings == reads && own.is_listening, "{own:?} after {reads} reads");
+            self.complete_turn("bob", &format!("after-reads-at-{agent}"))?;
+        }
+        self.ensure_equal()
+    }
+
     /// The application keeps the token that it has passed on, so every copy must see the stream break after it.
     fn break_a_streamed_answer(&mut self, question: &'static str) -> Result<()> {
         let held = self.begin_turn(question)?;
@@ -141,7 +167,7 @@ impl Scenario<'_> {
         let (turn, position) = ask(self.deployment.url(), "/stream/ann", question)?;
         self.last_command = position;
         ensure!(turn["isComplete"] == false && turn["tokens"] == json!([held.first_token]), "{turn}");
-        self.accept("ann", turn, &["plan", "tool", "answer"])?;
+        self.accept("ann", turn, STEPS)?;
         self.ensure_equal()
     }
 
@@ -158,7 +184,7 @@ impl Scenario<'_> {
         })?;
         self.last_command = position;
         ensure!(is_complete(&turn), "{turn}");
-        self.accept("bob", turn, &["plan", "tool", "answer", "answer"])?;
+        self.accept("bob", turn, &[STEPS, &["answer"]].concat())?;
         self.ensure_equal()
     }
 
@@ -179,16 +205,17 @@ impl Scenario<'_> {
         self.ensure_equal()
     }
 
-    /// Replays an export, and starts a new engine from it. Neither calls the model or the tool.
+    /// Replays an export, and starts a new engine from it. Neither calls the model or a tool.
     fn open_export(&self) -> Result<()> {
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("assistant.decree");
         self.deployment.export(&file)?;
         let calls = self.services.calls()?;
-        let variable = format!("SERVICES_URL={}", self.services.url);
-        let application = ["--start-timeout=90", "--", "env", &variable, "node", AGENT];
+        let command = application(self.services)?;
+        let application =
+            [&["--start-timeout=90", "--"][..], &command.each_ref().map(String::as_str)].concat();
 
-        run(Command::new(programs()?.join("decree")).arg("replay").arg(&file).args(application))?;
+        run(Command::new(programs()?.join("decree")).arg("replay").arg(&file).args(&application))?;
         let from = format!("--from={}", file.display());
         let flags = [from.as_str(), "--agents=2", "--no-reorder"];
         let session = start(directory.path(), &[&flags[..], &application].concat())?;
@@ -215,14 +242,14 @@ impl Scenario<'_> {
         let mut tokens = [vec![held.first_token], held.answer.finish()?].concat();
         let turn = tokens.pop().context("find the turn")?;
         ensure!(is_complete(&turn) && turn["tokens"] == json!(tokens), "{turn} after {tokens:?}");
-        self.accept("ann", turn, &["plan", "tool", "answer"])
+        self.accept("ann", turn, STEPS)
     }
 
     fn complete_turn(&mut self, conversation: &'static str, question: &str) -> Result<()> {
         let (turn, position) = ask(self.deployment.url(), &format!("/stream/{conversation}"), question)?;
         self.last_command = position;
         ensure!(is_complete(&turn), "{turn}");
-        self.accept(conversation, turn, &["plan", "tool", "answer"])
+        self.accept(conversation, turn, STEPS)
     }
 
     fn kill_caller(&self, question: &str) -> Result<()> {
@@ -239,21 +266,31 @@ impl Scenario<'_> {
         ensure!(calls.iter().map(|call| &call.step).eq(steps), "expected {steps:?}: {calls:?}");
         let texts: Vec<&Value> =
             turn["tokens"].as_array().into_iter().flatten().map(|token| &token["text"]).collect();
-        ensure!(turn["receipt"] == calls[1].sent[0], "{turn} lacks the receipt in {calls:?}");
+        let receipts: BTreeSet<String> = serde_json::from_value(turn["receipts"].clone())?;
+        let issued: BTreeSet<String> =
+            calls[1..=TOOLS.len()].iter().map(|call| call.sent[0].clone()).collect();
+        ensure!(receipts == issued, "{turn} lacks the receipts in {calls:?}");
         ensure!(json!(texts) == json!(calls[calls.len() - 1].sent), "{turn} lacks the answer in {calls:?}");
         self.turns.entry(conversation).or_default().push(turn);
         Ok(())
     }
 
-    /// Checks that every copy has exactly the clients' turns, and that the tool was called once for each.
+    /// Checks that every copy has exactly the clients' turns, that each tool has run once for each, and that no copy has
+    /// used another's MCP session.
     fn ensure_equal(&self) -> Result<()> {
         for state in self.deployment.states()? {
             self.ensure_state(&state)?;
         }
         let calls = self.services.calls()?;
-        let refunds = calls.iter().filter(|call| call.step == "tool").count();
         let turns: usize = self.turns.values().map(Vec::len).sum();
-        ensure!(refunds == turns, "{refunds} refunds for {turns} turns: {calls:?}");
+        for tool in TOOLS {
+            let runs =
+                calls.iter().filter(|call| call.step == "tool" && call.sent[0].starts_with(tool)).count();
+            ensure!(runs == turns, "{runs} runs of {tool} for {turns} turns: {calls:?}");
+        }
+        for session in self.services.sessions()? {
+            ensure!(session.callers == [session.owner.as_str()], "{session:?}");
+        }
         Ok(())
     }
 
