@@ -114,7 +114,21 @@ fn supported(fetched: &Fetched) -> Option<u32> {
     if fetched.object.spec.read_only && read_only::running(fetched).next().is_none() {
         return Some(OLDEST_WRITTEN_LEVEL);
     }
+    if has_leaving_image(fetched) {
+        return None;
+    }
     outdated::level(&fetched.view, &fetched.pods)
+}
+
+/// Whether a terminating pod has another sidecar image than the rest. It serves until the end of its grace period, but is
+/// no longer among the agents that report a level.
+fn has_leaving_image(fetched: &Fetched) -> bool {
+    let image = |pod| pods::sidecar(pod).map(|sidecar| &sidecar.image);
+    let mut leaving = fetched.pods.iter().filter(|pod| {
+        !pods::is_terminal(pod)
+            && pod.metadata.deletion_timestamp.as_ref().is_some_and(|end| fetched.now < end.0)
+    });
+    leaving.any(|pod| observed::agents(&fetched.pods).all(|agent| image(agent) != image(pod)))
 }
 
 /// Whether a raise from `accepted` would let commands overlap whose keys the application may treat as equal. Its pods

@@ -71,6 +71,21 @@ fn a_log_rises_to_the_highest_level_that_every_pod_and_the_operator_support() {
 }
 
 #[test]
+fn a_terminating_pod_with_another_image_holds_the_level_until_its_grace_period_ends() {
+    for (image, seconds_left, expected) in [(Some("old"), 5, 22), (Some("old"), -1, 23), (None, 5, 23)] {
+        let mut state = agents(&[23]);
+        let mut leaving = pods::example("leaving", true);
+        let end = state.now + k8s_openapi::jiff::SignedDuration::from_secs(seconds_left);
+        leaving.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(end));
+        if let Some(image) = image {
+            leaving.spec.as_mut().unwrap().init_containers.as_mut().unwrap()[0].image = Some(image.into());
+        }
+        state.pods.push(Arc::new(leaving));
+        assert_eq!(decide(&state, 22), (Some(expected), vec![]), "{image:?} {seconds_left}");
+    }
+}
+
+#[test]
 fn the_level_is_never_lowered() {
     assert_eq!(decide(&agents(&[22]), 23), (Some(23), vec![]));
     assert_eq!(decide(&agents(&[23]), 24), (Some(24), vec![]), "a later release raised it");
