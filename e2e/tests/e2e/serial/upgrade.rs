@@ -1,6 +1,7 @@
 //! Upgrades an installation from the previous release and rolls it back, and opens the stored data of every release.
 
 mod defaults;
+mod generator;
 mod handovers;
 mod levels;
 mod rolling;
