@@ -274,6 +274,7 @@ impl Class {
         let members = Members::fixed(agents, Durability::Quorum, |document| {
             let features = json!({"upstreams": [upstream], "snapshots": {"everyCommands": 1000}});
             document.features = serde_json::from_value(features).unwrap();
+            document.upstream_egress.entry("llm".into()).or_default().declares_breaker = true;
             document.classes[0].overdue_after_ms = 1000;
             let settings = &mut static_group(document).settings;
             settings.classes.get_mut("a").unwrap().max_attempts = max_attempts;
