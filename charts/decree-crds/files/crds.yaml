@@ -108,12 +108,11 @@ spec:
                           properties:
                             allowDirect:
                               description: |-
-                                Up to 32 addresses, as `HOST:PORT`, that commands may call directly without the warning `DirectCall`. Every replica
-                                and every replay makes such a call, so list only those that change nothing, such as a credential endpoint. See
-                                docs/how-to/direct-calls.md.
+                                Up to 32 addresses, as `HOST:PORT`, that commands reach directly, in any protocol. Every replica and every replay
+                                repeats such a call, so list only those that change nothing. Changes are recorded in the log and apply from that
+                                position. See docs/how-to/direct-calls.md.
                               items:
                                 maxLength: 261
-                                pattern: ^([-_.a-zA-Z0-9]+|\[[:.a-fA-F0-9]+\]):[0-9]{1,5}$
                                 type: string
                               maxItems: 32
                               type: array
@@ -149,13 +148,13 @@ spec:
                               type: array
                             generator:
                               description: |-
-                                The rules that derive a command's values: 2, 4, 5, 6 or 7. From 4 on, values do not depend on one-time work,
+                                The rules that derive a command's values: 2, or 4 to 8. From 8 on, every call is recorded. From 4 on, values do not depend on one-time work,
                                 short waits or the order in which parallel work finishes. Below 5, signatures can reveal their key.
                                 Changes are recorded in the log and apply from that position. Default: the newest that the log's protocol level
                                 has. A class keeps its generator if that is below 5, or if the engine has `decree.dev/max-protocol-level`. See
                                 docs/how-to/upgrade.md#generators.
                               format: int32
-                              maximum: 7.0
+                              maximum: 8.0
                               minimum: 2.0
                               nullable: true
                               type: integer
@@ -1588,8 +1587,10 @@ spec:
                         description: Name of an existing bucket, without `gs://` or a path.
                         maxLength: 222
                         minLength: 1
-                        pattern: ^[a-z0-9][-._a-z0-9]*$
                         type: string
+                        x-kubernetes-validations:
+                        - message: gcs.bucket must be a bucket's name, such as shop-snapshots, without gs:// or a path
+                          rule: self.matches('^[a-z0-9][-._a-z0-9]*$')
                       endpoint:
                         description: 'URL of the XML API. Default: `https://storage.googleapis.com`.'
                         maxLength: 512
@@ -2723,8 +2724,10 @@ spec:
                         description: Name of an existing bucket, without `gs://` or a path.
                         maxLength: 222
                         minLength: 1
-                        pattern: ^[a-z0-9][-._a-z0-9]*$
                         type: string
+                        x-kubernetes-validations:
+                        - message: gcs.bucket must be a bucket's name, such as shop-snapshots, without gs:// or a path
+                          rule: self.matches('^[a-z0-9][-._a-z0-9]*$')
                       endpoint:
                         description: 'URL of the XML API. Default: `https://storage.googleapis.com`.'
                         maxLength: 512
@@ -2927,6 +2930,12 @@ spec:
                 x-kubernetes-validations:
                 - message: snapshots may have only one of s3, azure and gcs. To move the snapshots, replace one with the other.
                   rule: '(has(self.s3) ? 1 : 0) + (has(self.azure) ? 1 : 0) + (has(self.gcs) ? 1 : 0) <= 1'
+              storePrompts:
+                description: |-
+                  Stores the new part of each prompt in the log, up to 4 KiB, so that `decree explain` can show what a model was
+                  asked. Default: true. See docs/how-to/upstreams.md#what-is-recorded.
+                nullable: true
+                type: boolean
               subscriptions:
                 description: |-
                   Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16. See
@@ -3177,7 +3186,7 @@ spec:
                   description: A service that the application calls at `http://127.0.0.1:7070/v1/upstreams/{name}`.
                   properties:
                     breaker:
-                      description: Circuit breaker settings. Each agent has its own breaker.
+                      description: Circuit breaker settings. Each agent has its own breaker. It applies to recorded calls only if you set a field.
                       properties:
                         consecutiveFailures:
                           description: 'The number of consecutive failures that opens the breaker. Range: 1 to 10000. Default: 6.'
@@ -3235,8 +3244,8 @@ spec:
                       description: |-
                         A URL prefix, such as `https://api.openai.com/v1`, with the scheme, host and port of `url`. The hook sends a
                         command's calls under it to this upstream, so the application keeps its URLs. The rest of the path is appended to
-                        `url`. Needs `record`, and `app.deterministic` with generator 7. The prefix is recorded in the log, so it must not
-                        hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#keep-the-applications-urls.
+                        `url`. Needs `record`, and `app.deterministic` with generator 7 or later. The prefix is recorded in the log, so it must not
+                        hold a secret. Changes apply from that position. See docs/how-to/upstreams.md#add-settings-for-a-service.
                       maxLength: 512
                       nullable: true
                       type: string
@@ -3251,7 +3260,8 @@ spec:
                       type: string
                     record:
                       description: |-
-                        Records the calls that an application makes while it applies a command. One agent makes each call, and
+                        Records a command's calls to this upstream's URL at the sidecar. The hook records those to `url` anyway.
+                        One agent makes each call, and
                         every replica and every replay gets its response from the log. Changes are recorded in the log and apply
                         from that position. Default: false. See docs/how-to/upstreams.md#record-calls.
                       type: boolean
@@ -3292,7 +3302,7 @@ spec:
                       type: object
                     stream:
                       description: |-
-                        Records server-sent events and JSON lines as they arrive, so that the application can pass them on before the
+                        Records server-sent events, JSON lines and AWS event streams as they arrive, so that the application can pass them on before the
                         response ends. Needs `record`. Changes are recorded in the log and apply from that position. Default: false. See
                         docs/how-to/streams.md.
                       type: boolean

@@ -100,6 +100,7 @@ mod streams;
 mod subscriptions;
 mod turns;
 mod upstream;
+mod window;
 mod workload;
 mod world;
 

@@ -14,7 +14,7 @@ use decree_wire::snapshot::{SnapshotEntry, Step};
 use crate::damage::Subject;
 use crate::model::KEY_ATTRIBUTE;
 use crate::process::Process;
-use crate::scenario::{LONG_TURN_CLASS, class_named};
+use crate::scenario::{LONG_TURN_CLASS, Level, class_named};
 use crate::world::World;
 use crate::{disputes, handovers, long_turns, subscriptions};
 
@@ -36,13 +36,10 @@ fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
             let key =
                 command.extensions.get(KEY_ATTRIBUTE).map(|key| key.trim_start_matches(char::is_alphabetic));
             tracing::info!(%position, id = command.id, ?key, payload = ?command.payload, "appended a command");
+            let floor = world.window.start(position, world.scenario.dedup.window);
             for (model, class) in world.models.iter_mut().zip(&world.scenario.classes) {
                 model.keys.0.extend(class.concurrency.and(key).map(|key| (position, key.to_owned())));
-                model.append(
-                    position,
-                    command.id.as_deref().unwrap_or_default(),
-                    world.scenario.dedup.window,
-                );
+                model.append(position, command.id.as_deref().unwrap_or_default(), floor);
             }
         }
         NewEntry::Control(Control::Snapshot(SnapshotEntry { agent, class, step, .. })) => {
@@ -63,6 +60,9 @@ fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
             }
         }
         NewEntry::Control(Control::Barrier(barrier)) => {
+            if world.scenario.level == Level::Newest {
+                world.window.observe_note(position, &barrier.agent, world.scenario.dedup.window);
+            }
             disputes::observe_note(world, position, &barrier.agent);
             long_turns::observe_note(world, &barrier.agent);
             handovers::observe(world, position, &barrier.agent);

@@ -61,9 +61,9 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// Adds a command. An ID is remembered for `window` positions before the previous entry.
-    pub(crate) fn append(&mut self, position: Position, id: &str, window: u64) {
-        let mut remembered = self.commands.iter().rev().take_while(|(at, _)| at.0 + window + 1 >= position.0);
+    /// Adds a command. The IDs from the position `floor` on are remembered.
+    pub(crate) fn append(&mut self, position: Position, id: &str, floor: Position) {
+        let mut remembered = self.commands.iter().rev().take_while(|(at, _)| *at >= floor);
         if !remembered.any(|(_, earlier)| earlier == id) {
             self.commands.push((position, id.into()));
             let revision = self.active();

@@ -72,7 +72,7 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command, sent: D
     } else if let Some((receiver, event)) = receiver.zip(events.first()) {
         world.count("events for a class");
         world.event_payloads.insert((receiver, at), event.data.clone());
-        world.models[receiver].append(at, &format!("event {at}"), 0);
+        world.models[receiver].append(at, &format!("event {at}"), at);
     }
 }
 

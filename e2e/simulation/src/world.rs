@@ -21,6 +21,7 @@ use crate::scenario::{
     STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
+use crate::window::Window;
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -203,6 +204,7 @@ pub(crate) struct World {
     pub(crate) answers: BTreeMap<CallId, Bytes>,
     pub(crate) streams: Vec<StreamRecord>,
     pub(crate) turns: Turns,
+    pub(crate) window: Window,
     pub(crate) differing_calls: DifferingCalls,
     pub(crate) upstream_outage_end: Duration,
     /// How many of each command's calls met an outage.
@@ -270,6 +272,7 @@ impl World {
             streams: Vec::new(),
             turns: Turns::default(),
             differing_calls: DifferingCalls::default(),
+            window: Window::default(),
             upstream_outage_end: Duration::ZERO,
             failed_calls: BTreeMap::new(),
             accidental_aborts: BTreeSet::new(),

@@ -24,6 +24,7 @@ const NOT_REASONS: &str = "AlwaysAllow AtLeastOnce BlobArchived CommandLayout Co
     NoSuchKey NotImplemented OnDelete PersistentVolumeClaim PodDisruptionBudget PodMonitor PodScheduled \
     PrometheusRule ReadOnlyMany ReadWriteMany ReadWriteOnce ReplicaSet ReplicationController \
     ResourceNotFound RollingUpdate RuntimeDefault ScaledObject ServiceAccount ServiceMonitor StatefulSet \
+    AssumeRole AssumeRoleWithWebIdentity GetCallerIdentity GetSessionToken UnknownIssuer \
     StoredPacing VerticalPodAutoscaler WiredTiger";
 
 fn path(relative: &str) -> PathBuf {
