@@ -35,7 +35,7 @@ pub(crate) const SHARING_PERIOD: u64 = 1200;
 pub const STREAM_SEEDS: Range<u64> = 1350..1450;
 pub(crate) const STREAM_PERIOD: u64 = 2400;
 /// The first seeds in which the pods' calls differ. They repeat like those with streams.
-pub const DIFFERING_CALL_SEEDS: Range<u64> = 1250..1300;
+pub const DIFFERING_CALL_SEEDS: Range<u64> = 1280..1330;
 /// The first seeds whose log starts at an old protocol level, with the features of the seeds from 0. Two thirds of them
 /// are raised under load. The pattern repeats from the end of the range.
 pub const OLD_LEVEL_SEEDS: Range<u64> = 3600..4800;

@@ -9,7 +9,6 @@ use decree_wire::position::Position;
 use futures::future::OptionFuture;
 use tokio::time::Instant;
 
-use super::blocked;
 use super::lane::Lane;
 use crate::app::classify::Disposition;
 use crate::app::instance::InstanceId;
@@ -146,8 +145,11 @@ impl Lane {
                 let why = format!("the response with status {status} was aborted");
                 response = Err(DeliveryError::Lost(why));
             }
-        } else if is_blocked && response.is_err() && self.survives(instance).await {
-            response = Ok(blocked::outcome());
+        } else if is_blocked
+            && response.is_err()
+            && let Some(outcome) = self.blocked_outcome(instance).await
+        {
+            response = Ok(outcome);
         }
         let is_blocked = is_blocked && response.is_ok();
         let is_credential_race =

@@ -17,12 +17,6 @@ const EXIT_TIME: Duration = Duration::from_millis(500);
 /// Digests cover this text, so it is a format.
 const PROBLEM: &str = r#"{"type":"urn:decree:problem:call-refused","title":"the command's connection was refused","status":500,"detail":"the command tried to reach a server in a way that cannot be recorded, and then gave no response; its earlier changes and calls stand; the condition CallRefused names the address"}"#;
 
-/// The outcome if the application has closed the connection without a response, as some servers do after an exception.
-pub(super) fn outcome() -> Outcome {
-    let headers = vec![("content-type".into(), Bytes::from_static(b"application/problem+json"))];
-    Outcome { status: 500, headers, body: Bytes::from_static(PROBLEM.as_bytes()).into(), omitted: None }
-}
-
 impl Lane {
     /// Whether a refusal explains a `response` that would otherwise lead to another attempt.
     pub(super) fn is_blocked(
@@ -42,9 +36,15 @@ impl Lane {
             && self.state.worker.get().is_some_and(|worker| worker.is_blocked(command.position()))
     }
 
-    /// Whether `instance` is still running after it has closed a connection.
-    pub(super) async fn survives(&self, instance: &InstanceId) -> bool {
+    /// The outcome if `instance` has closed the connection without a response, as some servers do after an exception.
+    /// `None` if it has crashed instead.
+    pub(super) async fn blocked_outcome(&self, instance: &InstanceId) -> Option<Outcome> {
         sleep(EXIT_TIME).await;
-        self.state.observe() == Observation::Life(instance.clone())
+        (self.state.observe() == Observation::Life(instance.clone())).then(|| Outcome {
+            status: 500,
+            headers: vec![("content-type".into(), Bytes::from_static(b"application/problem+json"))],
+            body: Bytes::from_static(PROBLEM.as_bytes()).into(),
+            omitted: None,
+        })
     }
 }

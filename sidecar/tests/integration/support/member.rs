@@ -150,8 +150,8 @@ impl Members {
     pub(crate) fn until_ready(&self) {
         for member in &self.all {
             // A restarted sidecar is ready until it learns the log's head, and then catches up.
-            let is_running = || member.status()["state"] != "Waiting";
-            until(&format!("{} is ready", member.pod), || is_running() && member.is_ready());
+            let knows_head = || member.status()["replica"]["startHead"].is_number();
+            until(&format!("{} is ready", member.pod), || knows_head() && member.is_ready());
         }
     }
 
