@@ -18,7 +18,6 @@ use crate::operator::Operator;
 use crate::pod::Pod;
 use crate::scenario::{CLASSES, ClassId, ROLLING};
 use crate::workload::Workload;
-use crate::world::Attempt;
 
 mod damage;
 
@@ -102,13 +101,7 @@ impl Administrator {
         let warnings = engine.operator.planner.warnings().iter();
         let positions: BTreeSet<_> = warnings.filter_map(|warning| advised(&warning.message, SKIP)).collect();
         for position in positions {
-            let is_fixed = {
-                let world = engine.cluster.world.lock();
-                // If another revision has closed the command's calls after a failed one, no build can get past it.
-                let may_be_fixable = !world.releases.replays_of(position).any(Attempt::changes_rules)
-                    || !world.failed_calls.contains_key(&(ROLLING, position));
-                may_be_fixable && world.fixes.keys().any(|(_, at)| *at == position)
-            };
+            let is_fixed = engine.cluster.world.lock().fixes.keys().any(|(_, at)| *at == position);
             if is_fixed || self.refused.contains(&position) || engine.cluster.once_in(3) {
                 self.fix(engine, position);
             } else {

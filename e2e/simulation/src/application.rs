@@ -187,7 +187,14 @@ impl Application {
             for delivery in batch {
                 let position = delivery.place.position;
                 let rules = self.revision.rules;
-                if !upstream::consult(&self.process, &upstreams, self.class, position, rules).await {
+                if !upstream::consult(&self.process, &upstreams, self.class, position, rules).await
+                    && !upstream::accepts_failure(
+                        &self.process.world.lock(),
+                        self.class,
+                        position,
+                        self.build,
+                    )
+                {
                     return Ok(vec![outcome(503, Bytes::new())]);
                 }
                 differing_calls::make(&self.process, &upstreams, self.class, position).await;

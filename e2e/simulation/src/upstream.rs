@@ -29,6 +29,18 @@ pub(crate) async fn consult(
         || tokio::join!(biased; call(0, "a"), call(1, FRAGILE)) == (true, true) && call(2, "a").await
 }
 
+/// Whether `build` was fixed to go on after a failed call. If another revision has replayed the command and closed its calls,
+/// the failure is never repeated, so the original build halts there.
+pub(crate) fn accepts_failure(world: &World, class: ClassId, position: Position, build: usize) -> bool {
+    is_contested(world, class, position)
+        && world.fixes.get(&(class, position)).is_some_and(|first| build >= *first)
+}
+
+/// A revision with other requests may have replayed the command. The calls of either one close the other's.
+fn is_contested(world: &World, class: ClassId, position: Position) -> bool {
+    class == ROLLING && world.releases.replays_of(position).any(Attempt::changes_rules)
+}
+
 /// Whether a call of the command at `position` may get `error` in place of a recorded response.
 pub(crate) fn may_lack_record(
     world: &mut World,
@@ -42,8 +54,7 @@ pub(crate) fn may_lack_record(
     if is_trimmed || world.models[class].skipped().contains(&position) {
         return true;
     }
-    // A revision with other requests may have replayed the command. The calls of either one close the other's.
-    let is_contested = class == ROLLING && world.releases.replays_of(position).any(Attempt::changes_rules);
+    let is_contested = is_contested(world, class, position);
     if is_contested {
         world.count("calls closed by another revision");
     }
