@@ -31,6 +31,8 @@ use crate::util::buffer::{Buffer, BufferPool};
 pub(crate) const MAX_COMMAND_BYTES: usize = 20 << 20;
 /// That limit below protocol level 22, where a response's parts are in [`CallNote`]s.
 pub(crate) const OLD_MAX_COMMAND_BYTES: usize = 16 << 20;
+/// Limit on the summaries of one command that stay in memory.
+const MAX_REQUESTS: usize = 32;
 /// How much log time a caller has to answer a challenge. A single claim never takes a call over, because the caller
 /// cannot renew its own while the log is unavailable.
 const CHALLENGE_MS: i64 = 2500;
@@ -88,6 +90,7 @@ pub(crate) struct CommandRecords {
     pub(crate) stream_stop: Option<Option<StreamStop>>,
     claims: BTreeMap<CallId, Claim>,
     pub(crate) lanes: Lanes,
+    /// The first requests, without their prompts, to say how another call differs.
     pub(crate) requests: BTreeMap<CallId, RequestSummary>,
     /// Its calls were claimed with this span.
     span: CallSpan,
@@ -196,7 +199,11 @@ impl CommandRecords {
                 if lane::of(&id.hash)
                     .is_none_or(|lane| basis.is_some_and(|basis| self.lanes.admit(lane, basis)))
                 {
-                    self.requests.extend(request.map(|request| (id.clone(), *request)));
+                    if let Some(request) = request
+                        && self.requests.len() < MAX_REQUESTS
+                    {
+                        self.requests.insert(id.clone(), RequestSummary { prompt: None, ..*request });
+                    }
                     self.grant(id, caller, entry.position);
                 }
             }

@@ -59,7 +59,7 @@ impl Transcript {
             && (note.basis.is_none() || records.claim(&note.id).is_some())
             && self.calls.iter().all(|call| call.id != note.id)
         {
-            let request = records.requests.get(&note.id).cloned();
+            let request = note.request.map(|request| *request);
             self.calls.push(LoggedCall { id: note.id, request, started: entry.log_time, response: None });
         }
         // A stream also ends with a batch, or with its command.
