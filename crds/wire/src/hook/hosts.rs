@@ -1,4 +1,4 @@
-//! The well-known hosts from which each process fetches what it needs for itself, at its own time. `*` stands for any text.
+//! Well-known hosts of credentials and downloads, which each process fetches separately. `*` is a wildcard.
 
 /// The metadata services of clouds.
 const METADATA: &[&str] = &[
