@@ -59,6 +59,24 @@ fn a_members_state_is_mounted_from_its_claim() {
 }
 
 #[test]
+fn the_change_policy_is_set_only_with_the_fs_group_and_never_replaced() {
+    let defaulted = json!({"fsGroup": 65_532, "fsGroupChangePolicy": "OnRootMismatch"});
+    for (before, after) in [
+        (Value::Null, defaulted.clone()),
+        (json!({}), defaulted),
+        (
+            json!({"fsGroupChangePolicy": "Always"}),
+            json!({"fsGroup": 65_532, "fsGroupChangePolicy": "Always"}),
+        ),
+        (json!({"fsGroup": 7}), json!({"fsGroup": 7})),
+    ] {
+        let mut pod: Value = serde_yaml::from_str(&read(&file("state-on-claim", "yaml"))).unwrap();
+        pod["spec"]["securityContext"] = before;
+        assert_eq!(injected(&pod, &defaults())["spec"]["securityContext"], after);
+    }
+}
+
+#[test]
 fn a_pod_that_writes_to_an_empty_dir_keeps_its_own_liveness_probe() {
     golden("writable-empty-dir");
 }

@@ -170,12 +170,18 @@ impl Edit {
 
     /// Sets `fsGroup` unless it is already set, so that the sidecar can write to a new, root-owned volume. A
     /// cluster that assigns user IDs has set it by now.
+    ///
+    /// By default, the kubelet then visits every file of the pod's volumes at each start. `OnRootMismatch` limits that
+    /// to the first.
     fn set_fs_group(&mut self, pod: &Pod) {
         let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
         match context {
-            Some(context) if context.fs_group.is_some() => {}
+            Some(context) if context.fs_group.is_some() => return,
             Some(_) => self.add(&["spec", "securityContext", "fsGroup"], USER),
             None => self.add(&["spec", "securityContext"], json!({"fsGroup": USER})),
+        }
+        if context.is_none_or(|context| context.fs_group_change_policy.is_none()) {
+            self.add(&["spec", "securityContext", "fsGroupChangePolicy"], "OnRootMismatch");
         }
     }
 
