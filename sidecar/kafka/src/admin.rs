@@ -86,7 +86,7 @@ impl Admin {
     /// Returns the number of live brokers.
     pub async fn brokers(&self) -> Result<usize> {
         let attempt = self.attempt("list the brokers".into(), "");
-        let ids = self.request(&attempt, native::brokers(self.client(), self.timeout())).await;
+        let ids = self.request(&attempt, || native::brokers(self.client(), self.timeout())).await;
         ids.map(|ids| ids.len())
     }
 
@@ -170,22 +170,22 @@ impl Admin {
         }
     }
 
-    /// Awaits an admin response, refreshing metadata while it is overdue.
+    /// Sends an admin request and awaits its response, refreshing metadata while that is overdue.
     ///
     /// librdkafka sends requests to the cached controller and reconnects in a tight loop while that broker is
     /// down. It learns of a new controller only from metadata, which it would otherwise refresh minutes
     /// later.
-    pub(crate) async fn request<T>(
+    pub(crate) async fn request<T, F: Future<Output = Result<T, NativeError>>>(
         &self,
         attempt: &Attempt,
-        response: impl Future<Output = Result<T, NativeError>>,
+        send: impl Fn() -> F,
     ) -> Result<T> {
         self.drain_logs();
         let is_failing = self.client().context().last_failure().is_some();
         if is_failing && !self.refresh_metadata(&attempt.topic, self.inner.timeout).await {
             return Err(self.failed(attempt, Code::OperationTimedOut, "no broker responded"));
         }
-        let mut response = pin!(response);
+        let mut response = pin!(retry_after_reauthentication(send));
         let response = loop {
             let overdue = async {
                 tokio::time::sleep(METADATA_REFRESH_DELAY).await;
@@ -238,9 +238,10 @@ impl Admin {
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         attempt: Attempt,
-        call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Send + 'static,
+        call: impl FnOnce(&Client<Context>) -> Result<T, KafkaError> + Clone + Send + Sync + 'static,
     ) -> Result<T> {
-        self.handle_response(&attempt, self.run_blocking(call).await)
+        let response = retry_after_reauthentication(|| self.run_blocking(call.clone())).await;
+        self.handle_response(&attempt, response)
     }
 
     /// Runs `call` on a blocking thread. Times out if the concurrency limit leaves no slot in time.
@@ -267,6 +268,18 @@ impl Admin {
     }
 }
 
+/// Sends a request, and once more if its connection failed to reauthenticate, as it does after each refresh of EKS Pod
+/// Identity. librdkafka then fails the requests that waited for that connection. The broker has not run them.
+async fn retry_after_reauthentication<T, F: Future<Output = Result<T, NativeError>>>(
+    send: impl Fn() -> F,
+) -> Result<T, NativeError> {
+    match send().await {
+        Err(NativeError { code: Code::Authentication, .. }) => {}
+        response => return response,
+    }
+    send().await
+}
+
 /// Periodically drains the logs and closes the offsets client, until the admin client is dropped.
 async fn clean_up_periodically(inner: Weak<Inner>) {
     loop {
@@ -291,5 +304,31 @@ impl Drop for Inner {
     fn drop(&mut self) {
         // Closing blocks until librdkafka's threads exit.
         client::close(self.client.take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_failed_authentication_is_retried_and_only_once() {
+        for (code, failures, expected) in [
+            (Code::Authentication, 0, Ok(1)),
+            (Code::Authentication, 1, Ok(2)),
+            (Code::Authentication, 2, Err(Code::Authentication)),
+            (Code::TopicAuthorizationFailed, 1, Err(Code::TopicAuthorizationFailed)),
+        ] {
+            let attempts = Cell::new(0_u32);
+            let send = || {
+                attempts.set(attempts.get() + 1);
+                let error = NativeError { code, detail: String::new() };
+                ready(if attempts.get() > failures { Ok(attempts.get()) } else { Err(error) })
+            };
+            assert_eq!(retry_after_reauthentication(send).await.map_err(|error| error.code), expected);
+        }
     }
 }

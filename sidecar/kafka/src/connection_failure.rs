@@ -28,12 +28,19 @@ impl ConnectionFailure {
     }
 }
 
+/// Whether a broker closed the connection because its renewed token names another principal. EKS Pod Identity causes
+/// that at each refresh, with a new session name. The credentials are valid, and a new connection succeeds.
+pub(crate) fn is_principal_change(detail: &str) -> bool {
+    detail.contains("Cannot change principals during re-authentication")
+}
+
 /// Inspects the text as well as the code: connection log lines have no code, and one code is ambiguous.
 fn kind(code: Code, detail: &str) -> Kind {
     let mentions = |text: &str| detail.contains(text);
     match code {
         // librdkafka also reports a connection that broke during setup as an authentication failure.
         _ if mentions("Local: Broker transport failure") => Kind::Unreachable,
+        _ if is_principal_change(detail) => Kind::Unreachable,
         Code::Authentication
         | Code::SaslAuthenticationFailed
         | Code::UnsupportedSASLMechanism
@@ -115,6 +122,12 @@ mod tests {
                 "SSL handshake failed: error:0A000086:SSL routines::certificate verify failed: broker certificate \
                  could not be verified, verify that ssl.ca.location is correctly configured",
                 Kind::Untrusted,
+            ),
+            (
+                Code::Authentication,
+                "SASL authentication error: Cannot change principals during re-authentication from \
+                 IAM.arn:aws:sts::1:assumed-role/shop/a: IAM.arn:aws:sts::1:assumed-role/shop/b",
+                Kind::Unreachable,
             ),
             (
                 Code::SSL,

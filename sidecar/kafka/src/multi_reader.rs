@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::client;
 use crate::connection::Connection;
+use crate::connection_failure::is_principal_change;
 use crate::consumer::{Consumer, partition_list};
 use crate::damage::is_damaged_batch;
 use crate::error::{Error, Result};
@@ -159,7 +160,9 @@ impl MultiReader {
                     events.push(TopicEvent::Failed { topic, error });
                 }
                 Event::Failed { topic: None, error } => match error.code {
-                    Code::AllBrokersDown | Code::Authentication | Code::SSL if events.is_empty() => {
+                    Code::AllBrokersDown | Code::Authentication | Code::SSL
+                        if events.is_empty() && !is_principal_change(&error.detail) =>
+                    {
                         let attempt = self.consumer.attempt("read".into(), "", OFFSET_LOOKUP_TIMEOUT);
                         return Err(self.consumer.failed(&attempt, error.code, &error.detail));
                     }

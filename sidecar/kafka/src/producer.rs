@@ -325,10 +325,14 @@ pub(crate) struct DeliveryFailure {
 
 /// Returns whether an error is transient: a leader change, a broken connection, lagging replicas, or a client
 /// that was replaced while the record was queued.
+///
+/// A record gets `Authentication` only if its open connection fails to reauthenticate. If the brokers reject new
+/// connections too, it times out instead.
 fn is_transient(code: Code) -> bool {
     matches!(
         code,
         Code::BrokerTransportFailure
+            | Code::Authentication
             | Code::OperationTimedOut
             | Code::RequestTimedOut
             | Code::NetworkException
@@ -507,6 +511,17 @@ mod tests {
         for (topic, offset) in [("a", 0), ("a", 1), ("b", 0), ("a", 2)] {
             assert_eq!(producer.send(topic, &NewRecord::default()).await.expect("append").offset, offset);
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_record_is_sent_again_after_a_failed_reauthentication() {
+        let cluster = MockCluster::new(1).expect("a mock cluster");
+        cluster.create_topic("t", 1, 1).expect("a topic");
+        let connection = Connection::plain(cluster.bootstrap_servers().split(','), "test");
+        let producer = Producer::open(&connection, &ProducerSettings::default()).expect("open");
+        // The mock has no SASL, so it responds with the code that librdkafka gives the connection's requests.
+        cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR__AUTHENTICATION]);
+        assert_eq!(producer.send("t", &NewRecord::default()).await.expect("append").offset, 0);
     }
 
     fn reason(code: Code, persisted: bool) -> &'static str {

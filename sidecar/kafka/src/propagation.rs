@@ -45,7 +45,7 @@ impl PropagationWaiter {
     async fn wait_until(&self, topic: &str, exists: bool) -> Result<()> {
         let action = format!("query every broker for topic {topic}");
         let attempt = self.admin.attempt(action, topic);
-        let ids = self.admin.request(&attempt, native::brokers(self.admin.client(), self.timeout)).await?;
+        let ids = self.admin.request(&attempt, || native::brokers(self.admin.client(), self.timeout)).await?;
         let deadline = Instant::now() + self.timeout;
         for broker in ids {
             while self.is_known_to(broker, topic).await? != exists {

@@ -14,7 +14,7 @@ impl Admin {
     /// not know a new topic yet; see [`Admin::is_topic_taken`].
     pub async fn topic(&self, name: &str) -> Result<Option<Topic>> {
         let attempt = self.topic_attempt(format!("describe topic {name}"), name, "DESCRIBE");
-        self.request(&attempt, native::describe_topic(self.client(), name, self.timeout())).await
+        self.request(&attempt, || native::describe_topic(self.client(), name, self.timeout())).await
     }
 
     /// Checks the topic's ACLs and fails with `Unauthorized` for the first missing operation. Succeeds if the
@@ -24,7 +24,7 @@ impl Admin {
         let attempt =
             |right: &Right| self.topic_attempt(format!("use topic {name}"), name, &right.to_string());
         // READ and WRITE both imply DESCRIBE, so a denied describe means that both are missing.
-        let request = native::topic_rights(self.client(), name, self.timeout());
+        let request = || native::topic_rights(self.client(), name, self.timeout());
         let allowed = self.request(&attempt(first), request).await?;
         let missing = allowed.and_then(|allowed| rights.iter().find(|right| !allowed.contains(right)));
         missing.map_or(Ok(()), |right| Err(attempt(right).error(Code::TopicAuthorizationFailed, "")))
@@ -33,7 +33,7 @@ impl Admin {
     /// Asks the controller, which is authoritative, whether the topic exists. Requires the CREATE ACL.
     pub async fn is_topic_taken(&self, name: &str) -> Result<bool> {
         let attempt = self.topic_attempt(format!("query the controller for topic {name}"), name, "CREATE");
-        self.request(&attempt, native::is_taken(self.client(), name, self.timeout())).await
+        self.request(&attempt, || native::is_taken(self.client(), name, self.timeout())).await
     }
 
     /// Creates a topic. Fails with `TopicExists` if it already exists.
@@ -42,7 +42,7 @@ impl Admin {
         let action =
             format!("create topic {name} with {partitions} partitions and replication {replication}");
         let attempt = self.topic_attempt(action, name, "CREATE");
-        self.request(&attempt, native::create_topic(self.client(), name, topic, self.timeout())).await
+        self.request(&attempt, || native::create_topic(self.client(), name, topic, self.timeout())).await
     }
 
     /// Returns the topic's full configuration, including defaults. A different broker may respond than for
@@ -50,7 +50,7 @@ impl Admin {
     pub async fn topic_config(&self, name: &str) -> Result<BTreeMap<String, ConfigEntry>> {
         let action = format!("describe the configuration of topic {name}");
         let attempt = self.topic_attempt(action, name, "DESCRIBE_CONFIGS");
-        self.request(&attempt, native::topic_config(self.client(), name, None, self.timeout())).await
+        self.request(&attempt, || native::topic_config(self.client(), name, None, self.timeout())).await
     }
 
     /// Sets the given entries and leaves all others unchanged.
@@ -60,14 +60,15 @@ impl Admin {
         }
         let keys = entries.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         let attempt = self.topic_attempt(format!("set {keys} of topic {name}"), name, "ALTER_CONFIGS");
-        self.request(&attempt, native::set_topic_config(self.client(), name, entries, self.timeout())).await
+        self.request(&attempt, || native::set_topic_config(self.client(), name, entries, self.timeout()))
+            .await
     }
 
     /// Deletes a topic. Fails with `TopicMissing` if it does not exist. Deletion completes asynchronously.
     pub async fn delete_topic(&self, name: &str) -> Result<()> {
         let attempt = self.topic_attempt(format!("delete topic {name}"), name, "DELETE");
         let options = self.options();
-        let request = async {
+        let request = || async {
             let response = self.rdkafka().delete_topics(&[name], &options).await;
             response.map_err(|error| native_error(&error))
         };
