@@ -33,6 +33,10 @@ pub struct Pulsar {
     /// false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// Accepts an ack quorum of one, with which losing a bookie can lose acknowledged commands. Without this, a new
+    /// log does not start on such a topic, and a running engine reports `SingleCopy`. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_single_copy: bool,
     /// A private CA for both URLs. Host names are always verified. Default: only public CAs are trusted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<PulsarTls>,

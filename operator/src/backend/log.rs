@@ -18,7 +18,7 @@ pub struct Topic {
     pub id: String,
     /// The number of partitions.
     pub partitions: i32,
-    /// The replication factor of partition 0.
+    /// The replication factor of partition 0. On Pulsar, the ack quorum.
     pub replication: i32,
     /// The effective configuration, including broker defaults.
     pub config: Arc<Config>,

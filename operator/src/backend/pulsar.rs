@@ -38,10 +38,12 @@ impl Cluster {
     /// # Errors
     /// Fails if the admin API cannot be used or the topic is partitioned.
     pub async fn topic(&self, name: &str) -> Result<Option<Topic>, Error> {
-        match self.admin.exists(name).await? {
-            true => Ok(Some(described(String::new(), self.admin.retains_everything(name).await?))),
-            false => Ok(None),
+        if !self.admin.exists(name).await? {
+            return Ok(None);
         }
+        let retains_everything = self.admin.retains_everything(name).await?;
+        let ack_quorum = self.admin.ack_quorum(name).await?;
+        Ok(Some(described(String::new(), retains_everything, ack_quorum)))
     }
 
     /// Describes a log topic. Returns `None` if it does not exist or is empty.
@@ -121,10 +123,10 @@ impl Cluster {
 }
 
 /// A Pulsar topic in the form that the planner reads.
-pub(crate) fn described(id: String, retains_everything: bool) -> Topic {
+pub(crate) fn described(id: String, retains_everything: bool, ack_quorum: i32) -> Topic {
     let config: Config =
         (!retains_everything).then(|| (LIMITED_RETENTION.into(), String::new())).into_iter().collect();
-    Topic { id, partitions: 1, replication: 1, config: Arc::new(config) }
+    Topic { id, partitions: 1, replication: ack_quorum, config: Arc::new(config) }
 }
 
 /// Whether a topic's policies keep all of its messages forever.

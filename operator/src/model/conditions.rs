@@ -71,6 +71,12 @@ pub struct Alert {
     pub message: String,
 }
 
+impl From<Problem> for Alert {
+    fn from(Problem { reason, message, .. }: Problem) -> Self {
+        Self { reason, message }
+    }
+}
+
 impl Problem {
     /// A problem that an administrator must fix.
     pub(crate) fn needs_action(reason: &'static str, message: String) -> Self {

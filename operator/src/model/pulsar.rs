@@ -54,6 +54,7 @@ pub(super) fn validate(
         heartbeats: labels::heartbeats_topic(&topic),
         topic,
         adopt: spec.adopt,
+        allow_single_copy: spec.allow_single_copy,
         has_ca: spec.tls.is_some(),
         has_token: spec.token.is_some(),
         has_admin_token: spec.admin_token.is_some(),

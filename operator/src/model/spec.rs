@@ -67,6 +67,8 @@ pub struct Pulsar {
     pub heartbeats: String,
     /// Whether an existing topic that belongs to no engine may become the log.
     pub adopt: bool,
+    /// Whether an ack quorum of one is accepted.
+    pub allow_single_copy: bool,
     /// Whether a private CA is configured.
     pub has_ca: bool,
     /// Whether the agents have a token.

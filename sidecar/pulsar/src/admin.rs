@@ -83,6 +83,17 @@ impl Admin {
             && ttl.as_i64() <= Some(0))
     }
 
+    /// How many bookies must store a message before it is acknowledged, by the policy of the topic, its namespace or
+    /// the broker.
+    ///
+    /// # Errors
+    /// Fails if the request fails or the topic does not exist.
+    pub async fn ack_quorum(&self, topic: &str) -> Result<i32, Error> {
+        let policy = self.call(Method::GET, topic, "/persistence?applied=true", None, &[]).await?;
+        let quorum = policy.and_then(|policy| i32::try_from(policy["bookkeeperAckQuorum"].as_i64()?).ok());
+        quorum.ok_or_else(|| Error::Invalid(format!("the admin API reports no ack quorum for {topic}")))
+    }
+
     /// Creates a non-partitioned topic unless it exists, and sets its retention.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ spec:
   pulsar:
     serviceUrl: pulsar://10.77.0.1:6650
     adminUrl: http://10.77.0.1:8650
+    allowSingleCopy: true   # the demo has one bookie
   agents:
   - class: opa
     app:

@@ -59,7 +59,10 @@ fn restore(namespace: &Namespace, cli: &Cli<'_>, summary: &Value) -> Result<()> 
     let mut engine = manifests::counter_engine(namespace.cluster(), RESTORED);
     let spec = engine["spec"].as_object_mut().context("find the spec")?;
     spec.remove("kafka");
-    spec.insert("pulsar".into(), json!({"serviceUrl": SERVICE_URL, "adminUrl": ADMIN_URL}));
+    spec.insert(
+        "pulsar".into(),
+        json!({"serviceUrl": SERVICE_URL, "adminUrl": ADMIN_URL, "allowSingleCopy": true}),
+    );
     spec.insert("import".into(), import);
     namespace.apply(&engine.to_string())?;
     namespace.apply(&manifests::counters(RESTORED, AGENTS).to_string())?;

@@ -29,7 +29,7 @@ fn an_engine_survives_a_broker_kill_and_reports_a_truncated_topic() -> Result<()
     })
 }
 
-/// Creates the engine with a wrong CA and a wrong token, and corrects one after the other.
+/// Creates the engine with a wrong CA, a wrong token and no consent to one bookie, and corrects one after the other.
 fn start(namespace: &Namespace) -> Result<()> {
     let cluster = namespace.cluster();
     namespace.start_s3()?;
@@ -53,6 +53,9 @@ fn start(namespace: &Namespace) -> Result<()> {
     trust(cluster.pulsar_ca())?;
     namespace.wait_engine_reason(ENGINE, "PulsarUnauthorized", TIMEOUT)?;
     namespace.apply_secret("pulsar-operator", &[("token", TOKEN)])?;
+    namespace.wait_engine_reason(ENGINE, "SingleCopy", TIMEOUT)?;
+    engine["spec"]["pulsar"]["allowSingleCopy"] = json!(true);
+    namespace.apply(&engine.to_string())?;
     let ready = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
     ensure!(ready["status"]["order"] == "pulsar", "{}", ready["status"]);
     let retention =

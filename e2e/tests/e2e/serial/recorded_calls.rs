@@ -83,6 +83,7 @@ fn the_replicas_stay_equal_on_pulsar() -> Result<()> {
         pulsar["serviceUrl"] = json!(TLS_SERVICE_URL);
         pulsar["adminUrl"] = json!(TLS_ADMIN_URL);
         pulsar["topic"] = json!(format!("persistent://public/default/{}", namespace.name()));
+        pulsar["allowSingleCopy"] = json!(true);
         engine["spec"]["pulsar"] = pulsar;
         engine["spec"]["consensusGroup"] = Value::Null;
         cluster.start_pulsar(Tuning::Tests)?;

@@ -8,7 +8,7 @@ use crate::model::spec::Kafka;
 const TEN_MINUTES: &str = "600000";
 const HOUR: &str = "3600000";
 const WEEK: &str = "604800000";
-const IN_SYNC: &str = "min.insync.replicas";
+pub(super) const IN_SYNC: &str = "min.insync.replicas";
 const MAX_RECORD: &str = "max.message.bytes";
 /// Kafka's default `max.message.bytes`.
 const PROPOSAL_BYTES: &str = "1048588";

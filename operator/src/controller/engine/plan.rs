@@ -396,6 +396,47 @@ mod tests {
         assert_eq!(drifted.alerts[0].reason, "ReplicationDrift");
     }
 
+    /// An engine without a status, whose log topic has these replicas and this `min.insync.replicas`.
+    fn with_copies(replication: i32, in_sync: &str, is_empty: bool) -> Fetched {
+        let mut topics = provisioned();
+        let (log, scan) = topics.log.as_mut().unwrap();
+        log.replication = replication;
+        Arc::make_mut(&mut log.config).insert("min.insync.replicas".into(), in_sync.into());
+        if is_empty {
+            *scan = Scan::None { next: 0 };
+        }
+        fetched(Some(Ok(topics)))
+    }
+
+    #[test]
+    fn a_new_log_starts_on_a_single_copy_only_if_the_engine_asks_for_it() {
+        for (replication, actions) in
+            [(1, vec!["secret", "service"]), (3, vec!["secret", "service", "config"])]
+        {
+            let refused = plan(&example(), &with_copies(replication, "1", true));
+            assert_eq!(refused.problems[0].reason, "SingleCopy");
+            assert_eq!(action_names(&refused), actions);
+            assert!(refused.topic.is_none());
+        }
+        let raised = plan(&example(), &with_copies(3, "2", true));
+        assert!(raised.problems.is_empty() && appended(&raised).is_some(), "{raised:?}");
+
+        let mut asking = example();
+        let Backend::Kafka(kafka) = &mut asking.order else { panic!("not the Kafka backend") };
+        kafka.replication = 1;
+        let accepted = plan(&asking, &with_copies(1, "1", true));
+        assert!(accepted.problems.is_empty() && appended(&accepted).is_some(), "{accepted:?}");
+    }
+
+    #[test]
+    fn an_existing_log_keeps_running_and_reports_a_single_copy_until_it_has_more() {
+        for (replication, in_sync, is_reported) in [(1, "1", true), (3, "1", true), (3, "2", false)] {
+            let planned = plan(&example(), &with_copies(replication, in_sync, false));
+            assert!(planned.problems.is_empty() && planned.topic.is_some(), "{planned:?}");
+            assert_eq!(planned.alerts.iter().any(|alert| alert.reason == "SingleCopy"), is_reported);
+        }
+    }
+
     #[test]
     fn foreign_objects_are_kept_and_obsolete_services_are_deleted() {
         let service = |name: &str, labels: serde_json::Value| {

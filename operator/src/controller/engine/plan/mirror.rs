@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 
 use decree_wire::document::Document;
 use decree_wire::document::group::{Group, Ingest, Publish};
+use decree_wire::group::Durability;
 
+use super::action::Plan;
 use crate::backend::kafka::replication;
 use crate::backend::kafka::topic_config;
 use crate::backend::kafka::topics::{NewTopic, Topic};
 use crate::controller::cache::engines::ObservedTopics;
-use crate::controller::engine::mirror::GroupTopics;
+use crate::controller::engine::mirror::{GroupTopics, wanted};
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::{Alert, Problem};
-use crate::model::spec::Kafka;
+use crate::model::spec::{Engine, Kafka};
 
 const FIELD: &str = "the ConsensusGroup";
 
@@ -122,7 +124,25 @@ impl Steps {
             self.steps.push((name.to_owned(), Step::PutBack(drift)));
         }
         self.alerts.extend(replication::drift(kafka, name, topic));
+        self.alerts.extend(replication::single_copy(kafka, name, topic).map(Alert::from));
     }
+}
+
+/// Whether a new log may get its first settings entry. With `Published` durability, the decisions topic acknowledges
+/// the commands, so it must be known to keep enough copies. If it does not, its warning in `plan` becomes a problem.
+pub(super) fn may_start_log(engine: &Engine, fetched: &Fetched, plan: &mut Plan) -> bool {
+    let Some((kafka, group)) = engine.kafka().zip(fetched.group.as_ref()) else { return true };
+    if group.decided.as_ref().is_none_or(|genesis| genesis.durability != Durability::Published) {
+        return true;
+    }
+    let Some((name, _)) = wanted(&engine.name, group).decisions else { return true };
+    // `steps` creates a missing topic, and reports why one is unknown.
+    let Some(Ok(observed)) = &fetched.topics else { return false };
+    let Some(Some(topic)) = observed.mirrored.get(&name) else { return false };
+    let Some(problem) = replication::single_copy(kafka, &name, topic) else { return true };
+    plan.alerts.retain(|alert| alert.message != problem.message);
+    plan.problems.push(problem);
+    false
 }
 
 /// The ingest and publish sections of the sidecar configuration. They name only topics that exist, and keep
@@ -159,12 +179,19 @@ fn stored(fetched: &Fetched) -> Option<Group> {
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::document::group::Guarantee;
+    use std::sync::Arc;
 
-    use super::super::tests::fetched;
+    use decree_crds::{ConsensusGroup, ConsensusGroupSpec};
+    use decree_wire::document::group::Guarantee;
+    use decree_wire::group::{Genesis, MemberId};
+    use decree_wire::position::{Incarnation, Position};
+
+    use super::super::settings::plan_first;
+    use super::super::tests::{appended, fetched};
     use super::*;
     use crate::backend::kafka::topic_config;
     use crate::backend::kafka::topics::Error;
+    use crate::controller::engine::bound_group::GroupView;
     use crate::model::sidecar_config::{Log, render};
     use crate::model::spec::{Backend, example, example_kafka};
     use crate::resources;
@@ -232,6 +259,50 @@ mod tests {
     }
 
     #[test]
+    fn a_topic_with_a_single_copy_is_reported_until_it_has_more() {
+        let is_reported = |replication| {
+            let [proposals, decisions] = new_topics();
+            let proposals = NewTopic { replication, ..proposals };
+            let state = observed(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
+            let planned = steps(&example_kafka(), &both(), &state);
+            assert!(planned.problems.is_empty(), "{planned:?}");
+            planned.alerts.iter().any(|alert| alert.reason == "SingleCopy")
+        };
+        assert!(is_reported(1));
+        assert!(!is_reported(3));
+    }
+
+    #[test]
+    fn a_published_log_starts_only_on_a_decisions_topic_with_enough_copies() {
+        let mirrors = Some(Box::new(example_kafka()));
+        let engine = Engine { order: Backend::Group("policy".into()), mirrors, ..example() };
+        let with_replicas = |replication| {
+            let decisions = NewTopic { replication, ..topic_config::decisions(&example_kafka()) };
+            observed(3, [(PROPOSALS, None), ("decree.shop.policy.decisions", Some(decisions))])
+        };
+        for (durability, mut state, starts, problem) in [
+            (Durability::Published, with_replicas(1), false, Some("SingleCopy")),
+            (Durability::Published, fetched(None), false, None),
+            (Durability::Published, with_replicas(3), true, None),
+            (Durability::Quorum, with_replicas(1), true, None),
+        ] {
+            let decided = Some(Genesis {
+                incarnation: Incarnation("one".into()),
+                base: Position(0),
+                first: MemberId(1),
+                durability,
+                ancestors: Vec::new(),
+            });
+            let object = Some(Arc::new(ConsensusGroup::new("policy", ConsensusGroupSpec::default())));
+            state.group = Some(GroupView { object, decided, ..GroupView::default() });
+            let mut plan = Plan::default();
+            plan_first(&engine, &state, &mut plan);
+            assert_eq!(appended(&plan).is_some(), starts, "{plan:?}");
+            assert_eq!(plan.problems.first().map(|problem| problem.reason), problem);
+        }
+    }
+
+    #[test]
     fn kafka_is_required_only_if_the_group_has_topics() {
         let outage = || fetched(Some(Err(Error::Unreachable("x".into()))));
         assert_eq!(steps(&example_kafka(), &GroupTopics::default(), &outage()), Steps::default());
@@ -257,13 +328,11 @@ mod tests {
         assert_eq!(sidecar_topics(&both(), &fetched(None)), (None, None));
 
         let (ingest, publish) = sidecar_topics(&both(), &existing);
-        let mut group =
-            resources::group::group("policy", &decree_crds::ConsensusGroupSpec::default(), None, "i:1", None);
+        let mut group = resources::group::group("policy", &ConsensusGroupSpec::default(), None, "i:1", None);
         group.ingest = ingest;
         group.publish = publish;
         let mirrors = Some(Box::new(example_kafka()));
-        let engine =
-            crate::model::spec::Engine { order: Backend::Group("policy".into()), mirrors, ..example() };
+        let engine = Engine { order: Backend::Group("policy".into()), mirrors, ..example() };
         let written = render(
             &decree_crds::DecisionEngine::new("e", Default::default()),
             &engine,

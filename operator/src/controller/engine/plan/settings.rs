@@ -8,7 +8,7 @@ use decree_wire::settings::Settings;
 
 use super::action::{Action, Plan};
 use super::hooks::await_hooks;
-use super::{generator, level, read_only, version};
+use super::{generator, level, mirror, read_only, version};
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
@@ -32,6 +32,9 @@ pub enum Step {
 
 /// Plans the first settings entry of a new log.
 pub(crate) fn plan_first(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
+    if !mirror::may_start_log(engine, fetched, plan) {
+        return;
+    }
     plan.actions.push(Action::AppendSettings(Box::new(first_settings(engine, fetched))));
     plan.generators = Some(Vec::new());
 }

@@ -10,7 +10,7 @@ use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::log::{self, Evidence, Verdict};
 use crate::controller::engine::plan::{import, settings, trim};
-use crate::model::conditions::Problem;
+use crate::model::conditions::{Alert, Problem};
 use crate::model::spec::{Engine, Kafka};
 
 pub(super) fn plan(
@@ -49,7 +49,14 @@ pub(super) fn plan(
         Verdict::Ours { topic, settings } => {
             if let Some(log) = log {
                 revert_drift(kafka, &kafka.topic, &topic_config::log(kafka), log, plan);
+                let single_copy = replication::single_copy(kafka, &kafka.topic, log);
+                let is_new = settings.is_none() && topic.settings.is_none();
+                if is_new && let Some(problem) = single_copy {
+                    // The topic stays out of the status, so that replacing it does not count as losing a log.
+                    return plan.problems.push(problem);
+                }
                 plan.alerts.extend(replication::drift(kafka, &kafka.topic, log));
+                plan.alerts.extend(single_copy.map(Alert::from));
                 plan.alerts.extend(log::missing_id_warning(&kafka.topic, log));
             }
             plan_entries(engine, fetched, topic, settings, topics.start, plan);

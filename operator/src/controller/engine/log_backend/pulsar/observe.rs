@@ -1,5 +1,7 @@
 //! Gathers the state of an engine's Pulsar topics.
 
+use std::collections::BTreeMap;
+
 use decree_crds::labels;
 use decree_pulsar::index_topic;
 use decree_wire::position::EngineName;
@@ -49,6 +51,12 @@ async fn inspect(name: &EngineName, cluster: &Cluster, topic: &str, cache: &Engi
     };
     let heartbeats = cluster.topic(&labels::heartbeats_topic(topic)).await?;
     let index = index_topic(topic);
-    let mirrored = [(index.clone(), cluster.topic(&index).await?)].into();
+    let mut mirrored = BTreeMap::from([(index.clone(), cluster.topic(&index).await?)]);
+    // A topic that was created in advance holds no log yet, but may have its own ack quorum.
+    if log.is_none()
+        && let Some(empty) = cluster.topic(topic).await?
+    {
+        mirrored.insert(topic.to_owned(), Some(empty));
+    }
     Ok(ObservedTopics { brokers: 1, start: 0, log, heartbeats, mirrored })
 }

@@ -1,6 +1,6 @@
 //! Decides which of an engine's Pulsar topics to provision, and whether the log topic is the engine's. No I/O.
 
-use decree_pulsar::Retention;
+use decree_pulsar::{Retention, index_topic};
 use decree_wire::document::{Document, FILE};
 use k8s_openapi::api::core::v1::Secret;
 
@@ -11,7 +11,7 @@ use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::log::{self, Evidence, TopicSpec, Verdict};
 use crate::controller::engine::plan::{import, settings};
-use crate::model::conditions::Alert;
+use crate::model::conditions::{Alert, Problem};
 use crate::model::spec::{Engine, Pulsar};
 
 /// Keeps the broker from deleting the topic as inactive. Nothing reads old heartbeats.
@@ -28,14 +28,52 @@ pub(super) fn topics(
         .into_iter()
         .map(|(name, retention)| Action::ProvisionPulsarTopic(name, retention));
     match classify(engine, pulsar, fetched, topics) {
-        Verdict::Absent => plan.actions.extend(provision.chain([Action::StartPulsarLog])),
+        Verdict::Absent => {
+            plan.actions.extend(provision);
+            plan_start(pulsar, topics, plan);
+        }
         Verdict::Reading(_) => plan.waiting = Some(log::SCANNING),
         Verdict::Refused(problem) => plan.problems.push(problem),
         Verdict::Ours { topic, settings } => {
+            let single_copy = topics.log.as_ref().and_then(|(log, _)| single_copy(pulsar, log));
+            let is_new = settings.is_none() && topic.settings.is_none();
+            if is_new && let Some(problem) = single_copy {
+                return plan.problems.push(problem);
+            }
+            plan.alerts.extend(single_copy.map(Alert::from));
             plan.actions.extend(provision);
             settings::plan_topic(engine, fetched, topic, settings, plan);
         }
     }
+}
+
+/// Starts the log once its ack quorum is known to be enough.
+///
+/// A tenant's admin can read the brokers' default only from an existing topic. The index topic stands in for a missing
+/// log topic, because creating that would open a ledger which keeps its quorum after the policy is raised.
+fn plan_start(pulsar: &Pulsar, topics: &ObservedTopics, plan: &mut Plan) {
+    let existing = |name: &str| topics.mirrored.get(name).and_then(Option::as_ref);
+    let Some(topic) = existing(&pulsar.topic).or(existing(&index_topic(&pulsar.topic))) else {
+        plan.waiting = Some("Reading the ack quorum from Pulsar.");
+        return;
+    };
+    match single_copy(pulsar, topic) {
+        Some(problem) => plan.problems.push(problem),
+        None => plan.actions.push(Action::StartPulsarLog),
+    }
+}
+
+/// Reports an ack quorum of one, unless the spec accepts it.
+fn single_copy(pulsar: &Pulsar, topic: &Topic) -> Option<Problem> {
+    (topic.replication < 2 && !pulsar.allow_single_copy).then(|| {
+        let message = format!(
+            "The ack quorum for topic {} is 1, so losing a bookie can lose acknowledged commands. Raise it in the \
+             namespace's persistence policy, and unload the topic if it exists. To accept the risk instead, set \
+             spec.pulsar.allowSingleCopy: true.",
+            pulsar.topic
+        );
+        Problem::needs_action("SingleCopy", message)
+    })
 }
 
 fn classify(engine: &Engine, pulsar: &Pulsar, fetched: &Fetched, topics: &ObservedTopics) -> Verdict {
@@ -78,6 +116,8 @@ pub(super) fn shared_token_warning(pulsar: &Pulsar) -> Option<Alert> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use decree_crds::DecisionEngine;
     use serde_json::{Value, json};
 
@@ -141,12 +181,62 @@ mod tests {
         assert!(!has_new_id(&document(Some("a")), Some(&stored(Some("a")))));
     }
 
+    /// Plans an engine without a status. `others` has the suffix and the ack quorum of each topic without a log.
+    fn planned(allow_single_copy: bool, log: Option<(i32, Scan)>, others: &[(&str, i32)]) -> Plan {
+        let pulsar = validated(|spec| spec["pulsar"]["allowSingleCopy"] = json!(allow_single_copy)).unwrap();
+        let engine = Engine { order: Backend::Pulsar(Box::new(pulsar.clone())), ..example() };
+        let topic = |ack_quorum| described("id".into(), true, ack_quorum);
+        let mut mirrored = BTreeMap::from([(index_topic(&pulsar.topic), None)]);
+        for (suffix, ack_quorum) in others {
+            mirrored.insert(format!("{}{suffix}", pulsar.topic), Some(topic(*ack_quorum)));
+        }
+        let log = log.map(|(ack_quorum, scan)| (topic(ack_quorum), scan));
+        let observed = ObservedTopics { brokers: 1, start: 0, log, heartbeats: Some(topic(2)), mirrored };
+        let fetched = Fetched::empty(DecisionEngine::new("policy", Default::default()));
+        let mut plan = Plan::default();
+        topics(&engine, &pulsar, &fetched, &observed, &mut plan);
+        plan
+    }
+
+    #[test]
+    fn a_new_log_starts_on_a_single_copy_only_if_the_engine_allows_it() {
+        let unknown = planned(false, None, &[]);
+        assert!(matches!(unknown.actions[..], [Action::ProvisionPulsarTopic(..)]), "{unknown:?}");
+        assert!(unknown.waiting.is_some());
+        for refused in [
+            planned(false, None, &[(".index", 1)]),
+            planned(false, None, &[(".index", 2), ("", 1)]),
+            planned(false, Some((1, Scan::None { next: 0 })), &[(".index", 1)]),
+        ] {
+            assert_eq!(refused.problems[0].reason, "SingleCopy");
+            assert_eq!(refused.actions, []);
+        }
+        for started in [
+            planned(false, None, &[(".index", 2)]),
+            planned(false, None, &[(".index", 1), ("", 2)]),
+            planned(true, None, &[(".index", 1)]),
+        ] {
+            assert!(started.problems.is_empty(), "{started:?}");
+            assert_eq!(started.actions, [Action::StartPulsarLog]);
+        }
+    }
+
+    #[test]
+    fn an_existing_log_keeps_running_and_reports_a_single_copy_until_it_is_raised_or_allowed() {
+        for (is_allowed, ack_quorum, is_reported) in [(false, 1, true), (false, 2, false), (true, 1, false)] {
+            let scan = Scan::Settings { position: 0, settings: Box::new(example().settings("cluster")) };
+            let plan = planned(is_allowed, Some((ack_quorum, scan)), &[(".index", ack_quorum)]);
+            assert!(plan.problems.is_empty() && plan.topic.is_some(), "{plan:?}");
+            assert_eq!(plan.alerts.iter().any(|alert| alert.reason == "SingleCopy"), is_reported);
+        }
+    }
+
     #[test]
     fn missing_topics_and_limited_retention_are_fixed() {
         let pulsar = validated(|_| {}).unwrap();
         let log = "persistent://public/default/decree.a.b";
         let due = |retains_everything, exist: bool| {
-            let topic = described("id".into(), retains_everything);
+            let topic = described("id".into(), retains_everything, 2);
             let other = exist.then(|| topic.clone());
             let log = Some((topic, Scan::None { next: 0 }));
             let mirrored = [("index".into(), other.clone())].into();

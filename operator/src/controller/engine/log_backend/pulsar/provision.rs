@@ -25,10 +25,13 @@ pub(super) async fn execute(
     let log = &pulsar.topic;
     match action {
         Action::ProvisionPulsarTopic(name, retention) => {
+            let existed = cluster.topic(name).await?.is_some();
             cluster.provision(name, *retention).await?;
-            // Policies take effect asynchronously, so checking at once could loop.
-            cache.schedule_recheck(engine, Instant::now());
-            return Ok(());
+            if existed {
+                // Policies take effect asynchronously, so checking at once could loop.
+                cache.schedule_recheck(engine, Instant::now());
+                return Ok(());
+            }
         }
         Action::StartPulsarLog => {
             let id = cluster.start_log(log).await?;
