@@ -2,10 +2,11 @@
 
 use anyhow::{Context, Result, anyhow, bail};
 use decree_crds::DecisionEngine;
-use serde_json::json;
+use serde_json::{Value, json};
 
 mod application;
 mod dependents;
+mod deployment;
 mod directory;
 mod engine;
 mod from_dev;
@@ -18,6 +19,7 @@ mod security;
 mod services;
 mod state_volume;
 mod stateful_set;
+mod template;
 mod writers;
 
 use crate::dev::last_run::LastRun;
@@ -59,16 +61,15 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     valid.metadata.namespace = Some(input.namespace.clone());
     notes.extend(manifest::warnings(&valid));
 
-    dependents::convert(&mut input, &mut notes);
-    stateful_set::convert(&mut input, &engine.value["spec"], &mut notes);
-    state_volume::convert(&mut input, &engine.value["spec"], &mut notes);
+    convert_workload(&mut input, &engine.value["spec"], &mut notes);
     if options.restricted {
         let pod = &mut input.workload.value["spec"]["template"]["spec"];
         security::restrict(pod, &mut notes).with_context(unfit)?;
     }
     ensure_admitted(&valid, &input.workload).with_context(unfit)?;
     let installation = Installation::in_namespace(&options.operator_namespace);
-    related.extend(policies::complete(&input, &valid, &installation, client_rules, &mut notes));
+    let added = policies::complete(&input, &valid, &related, &installation, client_rules, &mut notes);
+    related.extend(added);
 
     let mut files = vec![
         ("engine.yaml", related.into_iter().chain([engine]).collect::<Vec<_>>()),
@@ -85,6 +86,13 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     directory::write(&options.dir, &files)?;
 
     let objects: Vec<_> = files.into_iter().flat_map(|(_, objects)| objects).collect();
+    if let Some(voters) = production::dedicated_voters(&valid, &objects, &installation) {
+        notes.push(format!(
+            "The operator runs voters for the log: {} with a claim of {} each (the group's spec.storage). Each of your \
+             pods keeps a copy, by default in an emptyDir of 1Gi. See docs/reference/limits.md#sizing.",
+            voters.count, voters.size
+        ));
+    }
     let dir = options.dir.display();
     output::line(&format!(
         "Wrote engine {}/{} to {dir}.\n\nBefore you apply it:",
@@ -102,6 +110,19 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     }
     output::line(&format!("\nThen run:\n  {validate}\n  kubectl apply -k {dir}"));
     Ok(())
+}
+
+/// `engine` is the engine's spec.
+fn convert_workload(input: &mut Input, engine: &Value, notes: &mut Vec<String>) {
+    dependents::warn_of_cpu_scaling(input, notes);
+    if stateful_set::is_needed(&input.workload, engine) {
+        dependents::convert(input, notes);
+        stateful_set::convert(input, engine, notes);
+    } else {
+        deployment::advise(input, engine, notes);
+    }
+    template::convert(input, engine);
+    state_volume::convert(input, engine, notes);
 }
 
 /// A volume that outlives the pod is only reported, because a field of the engine may resolve it.

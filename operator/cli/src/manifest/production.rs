@@ -16,10 +16,12 @@ mod dependents;
 mod files;
 mod installation;
 mod mesh;
+mod mutual_tls;
 mod network;
 pub(crate) mod placement;
 mod pods;
 pub(crate) mod policy;
+mod quota;
 pub(crate) mod reachability;
 #[cfg(test)]
 mod reachability_tests;
@@ -27,6 +29,7 @@ mod scope;
 mod spec;
 #[cfg(test)]
 pub(crate) mod tests;
+mod voters;
 
 use crate::manifest::Object;
 use crate::manifest::workload::{items, text};
@@ -36,6 +39,7 @@ pub(crate) use installation::Installation;
 use policy::Direction;
 use reachability::Gap;
 use scope::Scope;
+use voters::Voters;
 
 /// On an engine: the reasons, separated by commas, whose findings are accepted.
 pub(crate) const ACCEPT: &str = "decree.dev/accept-findings";
@@ -49,7 +53,7 @@ pub(crate) fn check(
     let scope = Scope::new(engine, objects, installation);
     let mut findings = spec::check(engine);
     findings.extend(engine.spec.agents.iter().filter_map(|agent| spec::generator(engine, agent)));
-    findings.extend(pods::check(&engine.spec, &scope.classes, &scope.objects));
+    findings.extend(pods::check(&scope));
     for class in &scope.classes {
         for workload in &class.workloads {
             findings.extend(admission::check(engine, workload));
@@ -60,6 +64,10 @@ pub(crate) fn check(
         findings.extend(network::check(&scope, class));
     }
     findings.extend(reachability::gaps(&scope).into_iter().map(|gap| gap.finding));
+    if let Some(voters) = &scope.voters {
+        findings.extend(quota::check(&scope, voters));
+        findings.extend(mutual_tls::check(&scope));
+    }
 
     accept(engine, &mut findings);
     findings.sort_by_key(|finding| finding.level != Level::Failure);
@@ -78,7 +86,16 @@ pub(crate) fn accept(engine: &DecisionEngine, findings: &mut [Finding]) {
     }
 }
 
-/// The connections that the engine's agents need, and that the NetworkPolicies among `objects` may block.
+/// The voters that the operator runs for the engine, unless the application's pods vote.
+pub(crate) fn dedicated_voters(
+    engine: &DecisionEngine,
+    objects: &[Object],
+    installation: &Installation,
+) -> Option<Voters> {
+    Scope::new(engine, objects, installation).voters
+}
+
+/// The connections that the engine's agents and voters need, and that the NetworkPolicies among `objects` may block.
 pub(crate) fn gaps(engine: &DecisionEngine, objects: &[Object], installation: &Installation) -> Vec<Gap> {
     reachability::gaps(&Scope::new(engine, objects, installation))
 }

@@ -31,6 +31,15 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// A quantity as text. A manifest may have a number instead.
+pub(crate) fn quantity(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        _ => None,
+    }
+}
+
 pub(crate) fn pod_spec(workload: &Object) -> &Value {
     &workload.value["spec"]["template"]["spec"]
 }
@@ -109,8 +118,19 @@ pub(crate) fn is_autoscaler_of(object: &Object, workload: &Object) -> bool {
         && target["name"] == workload.name()
 }
 
-/// The fewest and the most pods that `workload` is scaled to.
+/// Whether `object` is an Argo Rollout that runs the workload's pods in its place.
+pub(crate) fn is_rollout_of(object: &Object, workload: &Object) -> bool {
+    let target = &object.value["spec"]["workloadRef"];
+    object.kind() == "Rollout" && target["kind"] == workload.kind() && target["name"] == workload.name()
+}
+
+pub(crate) fn rollout_of<'a>(workload: &Object, objects: &[&'a Object]) -> Option<&'a Object> {
+    objects.iter().copied().find(|object| is_rollout_of(object, workload))
+}
+
+/// The fewest and the most pods that `workload`, or its Argo Rollout, is scaled to.
 pub(crate) fn pod_counts(workload: &Object, objects: &[&Object]) -> RangeInclusive<u64> {
+    let workload = rollout_of(workload, objects).unwrap_or(workload);
     let autoscalers = objects.iter().filter(|object| is_autoscaler_of(object, workload));
     // A cluster has both KEDA's object and the HorizontalPodAutoscaler that KEDA derives from it.
     let widest = autoscalers

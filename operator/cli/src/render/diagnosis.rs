@@ -195,7 +195,9 @@ fn group_of(finding: &Finding) -> Option<Group> {
 /// The group of a production check that the catalog does not have.
 pub(crate) fn production_group(reason: &str) -> Option<Group> {
     match reason {
-        "PodsRejected" | "ClientsBlocked" | "PeersBlocked" | "EgressBlocked" => Some(Group::NotServing),
+        "PodsRejected" | "ClientsBlocked" | "PeersBlocked" | "EgressBlocked" | "QuotaTooSmall" => {
+            Some(Group::NotServing)
+        }
         "TopicUnderReplicated"
         | "TooFewVoters"
         | "VotersShareNode"

@@ -20,6 +20,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: opa, namespace: shop}
 spec:
+  replicas: 2
   strategy: {type: Recreate}
   selector: {matchLabels: {app: opa}}
   template:
@@ -50,7 +51,7 @@ items:
 - apiVersion: autoscaling/v2
   kind: HorizontalPodAutoscaler
   metadata: {name: opa}
-  spec: {scaleTargetRef: {kind: Deployment, name: opa}, maxReplicas: 9}
+  spec: {scaleTargetRef: {kind: Deployment, name: opa}, minReplicas: 2, maxReplicas: 9}
 - {apiVersion: v1, kind: Pod, metadata: {name: opa-1, ownerReferences: [{name: opa}]}}
 - {apiVersion: v1, kind: Secret, metadata: {name: key}}
 ";
@@ -61,11 +62,21 @@ fn directory_with(manifests: &str) -> TempDir {
     directory
 }
 
+/// [`DEPLOYMENT`] with a claim for the application's files, for which it must become a StatefulSet. The mount has these
+/// further fields.
+fn deployment_with_claim(mount: &str) -> String {
+    DEPLOYMENT
+        .replace("volumes: [", "volumes: [{name: data, persistentVolumeClaim: {claimName: files}}, ")
+        .replace("volumeMounts: [", &format!("volumeMounts: [{{name: data, mountPath: /data{mount}}}, "))
+}
+
 fn written<const N: usize>(directory: &TempDir, file: &str) -> [Value; N] {
+    documents(directory, file).try_into().unwrap()
+}
+
+fn documents(directory: &TempDir, file: &str) -> Vec<Value> {
     let text = fs::read_to_string(directory.path().join("decree").join(file)).unwrap();
-    let documents =
-        serde_yaml::Deserializer::from_str(&text).map(|document| Value::deserialize(document).unwrap());
-    documents.collect::<Vec<_>>().try_into().unwrap()
+    serde_yaml::Deserializer::from_str(&text).map(|document| Value::deserialize(document).unwrap()).collect()
 }
 
 #[test]
@@ -89,9 +100,8 @@ fn everyday_manifests_become_an_engine_that_passes_the_production_checks() {
     });
     assert_eq!(class["replicate"], replicate);
 
-    let [set] = written(&directory, "workload.yaml");
-    assert_eq!((set["kind"].as_str(), set["spec"].get("strategy")), (Some("StatefulSet"), None));
-    let pod = &set["spec"]["template"]["spec"];
+    let [deployment] = written(&directory, "workload.yaml");
+    let pod = &deployment["spec"]["template"]["spec"];
     assert_eq!(pod["volumes"][0]["secret"]["defaultMode"], 0o400);
     assert_eq!(pod["containers"][1]["securityContext"]["capabilities"]["drop"], json!(["ALL"]));
 
@@ -101,7 +111,70 @@ fn everyday_manifests_become_an_engine_that_passes_the_production_checks() {
         service,
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "opa"}, "spec": spec})
     );
-    assert_eq!(autoscaler["spec"]["scaleTargetRef"]["kind"], "StatefulSet");
+    let target = json!({"kind": "Deployment", "name": "opa"});
+    assert_eq!(autoscaler["spec"], json!({"scaleTargetRef": target, "minReplicas": 2, "maxReplicas": 9}));
+}
+
+#[test]
+fn a_deployment_gets_only_labels_and_a_preference_for_spreading() {
+    let directory = directory_with(&DEPLOYMENT.replace("replicas: 2", "replicas: 1"));
+    let script = format!("{INIT} --state-check /v1/data");
+    assert_script(directory.path(), &script, 0, "voters for the log: 3 with a claim of 2Gi each");
+    assert_script(
+        directory.path(),
+        &format!("{VALIDATE} | grep FAIL | cut -d: -f1 | xargs echo all:"),
+        0,
+        "all: FAIL TooFewReplicas\n",
+    );
+
+    let [_group, _writer, engine] = written(&directory, "engine.yaml");
+    assert_eq!(engine["spec"].get("sidecar"), None);
+    let [mut deployment] = written(&directory, "workload.yaml");
+    let template = deployment["spec"]["template"].take();
+    let spec = json!({
+        "replicas": 1, "strategy": {"type": "Recreate"}, "selector": {"matchLabels": {"app": "opa"}}, "template": null,
+    });
+    assert_eq!((&deployment["kind"], &deployment["spec"]), (&json!("Deployment"), &spec));
+    let labels = json!({"app": "opa", "decree.dev/engine": "opa", "decree.dev/class": "app"});
+    assert_eq!(template["metadata"]["labels"], labels);
+    assert!(template["spec"]["affinity"]["podAntiAffinity"].is_object());
+}
+
+#[test]
+fn a_deployment_that_may_run_comes_with_a_note_about_its_data() {
+    for (flag, advice) in
+        [("", "To keep their data, run this again with --adopt"), ("--adopt", "Export their data first")]
+    {
+        let expected = format!("new and empty pods replace its pods. {advice}");
+        assert_script(directory_with(DEPLOYMENT).path(), &format!("{INIT} {flag}"), 0, &expected);
+    }
+}
+
+#[test]
+fn a_stateful_set_gets_a_claim_for_the_log_and_three_pods() {
+    let manifests = DEPLOYMENT
+        .replace("Deployment", "StatefulSet")
+        .replace("strategy: {type: Recreate}", "serviceName: opa");
+    let directory = directory_with(&manifests);
+    let script = format!("{INIT} --state-check /v1/data >out && ! grep 'runs voters' out && {VALIDATE}");
+    assert_script(directory.path(), &script, 0, "is valid");
+    let [_group, _writer, engine] = written(&directory, "engine.yaml");
+    assert_eq!(engine["spec"]["sidecar"], json!({"volume": {"name": "decree"}}));
+    let [set] = written(&directory, "workload.yaml");
+    assert_eq!(set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"], "decree");
+    assert_eq!(set["spec"]["replicas"], 3);
+}
+
+#[test]
+fn an_engines_log_volume_needs_a_stateful_set_unless_the_pods_have_it() {
+    let engine = format!("{ENGINE}  sidecar: {{volume: {{name: log}}}}\n");
+    for (volume, kind) in [("", "StatefulSet"), ("{name: log, emptyDir: {sizeLimit: 4Gi}}, ", "Deployment")] {
+        let deployment = DEPLOYMENT.replace("volumes: [", &format!("volumes: [{volume}"));
+        let directory = directory_with(&format!("{engine}---\n{deployment}"));
+        assert_script(directory.path(), "decree init -f in.yaml", 0, "Wrote engine");
+        let [workload] = written(&directory, "workload.yaml");
+        assert_eq!(workload["kind"], kind);
+    }
 }
 
 #[test]
@@ -113,8 +186,8 @@ fn helm_hooks_are_left_out_and_other_autoscalers_follow_the_workload() {
 --- {apiVersion: keda.sh/v1alpha1, kind: ScaledObject, metadata: {name: a}, spec: {scaleTargetRef: {name: opa}}}
 --- {apiVersion: keda.sh/v1alpha1, kind: ScaledObject, metadata: {name: b}, spec: {scaleTargetRef: {name: web}}}
 ";
-    let directory = directory_with(&format!("{DEPLOYMENT}{}", others.replace("--- ", "---\n")));
-    assert_script(directory.path(), INIT, 0, "Job wipe was not copied");
+    let directory = directory_with(&(deployment_with_claim("") + &others.replace("--- ", "---\n")));
+    assert_script(directory.path(), &format!("{INIT} --start-empty"), 0, "Job wipe was not copied");
     let [setup, autoscaler, unrelated] = written(&directory, "resources.yaml");
     assert_eq!(setup["metadata"]["name"], "setup");
     assert_eq!(autoscaler["spec"]["scaleTargetRef"], json!({"kind": "StatefulSet", "name": "opa"}));

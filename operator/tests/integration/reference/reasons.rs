@@ -25,7 +25,7 @@ const NOT_REASONS: &str = "AlwaysAllow AtLeastOnce BlobArchived CommandLayout Co
     PrometheusRule ReadOnlyMany ReadWriteMany ReadWriteOnce ReplicaSet ReplicationController \
     ResourceNotFound RollingUpdate RuntimeDefault ScaledObject ServiceAccount ServiceMonitor StatefulSet \
     AssumeRole AssumeRoleWithWebIdentity GetCallerIdentity GetSessionToken UnknownIssuer \
-    OnRootMismatch StoredPacing VerticalPodAutoscaler WiredTiger";
+    OnRootMismatch PeerAuthentication ResourceQuota StoredPacing VerticalPodAutoscaler WiredTiger";
 
 fn path(relative: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(relative)

@@ -1,10 +1,13 @@
-//! Converts the objects that scale or protect the workload, and names the others that refer to it.
+//! Adapts the objects that scale or protect the workload to a StatefulSet of voting pods, and names the others that
+//! refer to it.
 
 use serde_json::{Value, json};
 
 use super::input::{Input, remove};
 use super::names;
-use crate::manifest::workload::{KEDA, evictable, is_autoscaler_of, pod_counts, selects_only};
+use crate::manifest::workload::{
+    KEDA, evictable, is_autoscaler_of, is_rollout_of, pod_counts, rollout_of, selects_only,
+};
 use crate::manifest::{Object, references};
 
 const MIN_REPLICAS: u64 = 3;
@@ -27,10 +30,7 @@ fn is_reference(target: &Value, object: &Object) -> bool {
 /// An Argo Rollout with `workloadRef` runs the Deployment's pods in its place, so it has the real number of replicas.
 fn absorb_rollouts(input: &mut Input, notes: &mut Vec<String>) {
     let workload = &mut input.workload;
-    let is_rollout = |object: &mut Object| {
-        object.kind() == "Rollout" && is_reference(&object.value["spec"]["workloadRef"], workload)
-    };
-    let rollouts: Vec<_> = input.others.extract_if(.., is_rollout).collect();
+    let rollouts: Vec<_> = input.others.extract_if(.., |object| is_rollout_of(object, workload)).collect();
     for rollout in rollouts {
         workload.value["spec"]["replicas"] = rollout.value["spec"]["replicas"].clone();
         for target in input.others.iter_mut().filter_map(target_mut) {
@@ -53,13 +53,6 @@ fn scale(input: &mut Input, notes: &mut Vec<String>) {
     let mut has_horizontal_autoscaler = false;
     for autoscaler in input.others.iter_mut().filter(|object| is_autoscaler_of(object, &input.workload)) {
         notes.push(format!("{} now keeps at least {MIN_REPLICAS} pods.", autoscaler.label()));
-        if scales_on_cpu(autoscaler) {
-            notes.push(format!(
-                "{} scales on CPU. Every pod applies every write, so more pods lower only the load of reads, and \
-                 writes can drive it to its maximum. Scale on the rate of reads, or keep that maximum low.",
-                autoscaler.label()
-            ));
-        }
         if autoscaler.kind() == KEDA {
             remove(&mut autoscaler.value, "/spec", &["idleReplicaCount"]);
             raise(&mut autoscaler.value["spec"]["minReplicaCount"]);
@@ -77,6 +70,21 @@ fn scale(input: &mut Input, notes: &mut Vec<String>) {
     if has_horizontal_autoscaler {
         // Otherwise each `kubectl apply` would undo its decision.
         remove(&mut input.workload.value, "/spec", &["replicas"]);
+    }
+}
+
+/// This applies to a Deployment too.
+pub(super) fn warn_of_cpu_scaling(input: &Input, notes: &mut Vec<String>) {
+    let others: Vec<&Object> = input.others.iter().collect();
+    let scaled = rollout_of(&input.workload, &others).unwrap_or(&input.workload);
+    for autoscaler in others {
+        if is_autoscaler_of(autoscaler, scaled) && scales_on_cpu(autoscaler) {
+            notes.push(format!(
+                "{} scales on CPU. Every pod applies every write, so more pods lower only the load of reads, and \
+                 writes can drive it to its maximum. Scale on the rate of reads, or keep that maximum low.",
+                autoscaler.label()
+            ));
+        }
     }
 }
 

@@ -6,9 +6,8 @@ use serde_json::{Value, json};
 
 use super::application::Application;
 use super::input::{Input, remove};
-use super::names;
 use super::options::Options;
-use super::writers;
+use super::{names, stateful_set, writers};
 use crate::dev::deployed;
 use crate::manifest::workload::{items, text};
 use crate::manifest::{API_VERSION, ENGINE, GROUP, Object};
@@ -49,7 +48,9 @@ pub(super) fn build(
     }
     set_default(&mut spec["snapshots"]["retain"], json!(RETENTION));
     notes.push(retention_note(&spec["snapshots"]));
-    set_default(&mut spec["sidecar"]["volume"], json!({"name": names::log_volume(&input.workload)}));
+    if stateful_set::is_needed(&input.workload, spec) {
+        set_default(&mut spec["sidecar"]["volume"], json!({"name": names::log_volume(&input.workload)}));
+    }
     let mut group = object(API_VERSION, GROUP, text(&spec["consensusGroup"]["name"]));
     group.value["spec"] = json!({"voters": 3});
 

@@ -8,25 +8,34 @@ use crate::util::object_name;
 
 /// Write a Kustomize directory that runs a Deployment as a production engine
 ///
-/// It converts a Deployment or StatefulSet, and needs no cluster. It does not keep the manifests' comments, and
+/// It takes a Deployment or StatefulSet, and needs no cluster. It does not keep the manifests' comments, and
 /// never writes the value of a header. In place of `--replicate`, the manifests can have a Raft engine with one
 /// class. See docs/how-to/production.md.
+///
+/// A Deployment keeps its replicas, strategy, autoscaler and disruption budget, and the operator runs dedicated
+/// voters for its log. The pods get the engine's labels. Unless they are already spread, they prefer different
+/// nodes and zones.
 ///
 /// It also converts the other objects, and prints each change:
 ///
 /// - In a Service, PodMonitor, ServiceMonitor or `prometheus.io/port` annotation, the application's port
 ///   becomes 7072.
-/// - In a NetworkPolicy, the port changes too, unless the policy also selects other workloads. A new policy
-///   allows the other connections that agents need.
-/// - A HorizontalPodAutoscaler or KEDA ScaledObject targets the StatefulSet, and keeps at least three pods.
-/// - A VerticalPodAutoscaler targets the StatefulSet.
+/// - In a NetworkPolicy, the port changes too, unless the policy also selects other workloads. New policies
+///   allow the other connections that agents and voters need.
 /// - If the application has only one writable PersistentVolumeClaim, each pod gets a claim of its own. That
 ///   volume becomes `snapshot.volume`, and its files are compared. The old claim is kept. A missing `runAsUser`
 ///   becomes 65532. See docs/how-to/adopt.md#a-persistentvolumeclaim.
 /// - A DecisionEngine with `replicate` gets `readYourWrites: true`, unless it has that setting.
+/// - Secrets are left out, as are Helm hooks that do not run at installation.
+///
+/// A Deployment becomes a StatefulSet only if each pod needs a claim, for that volume or for a `sidecar.volume`
+/// in your engine. A StatefulSet's pods get a claim for the log and vote, so these change too:
+///
+/// - The workload has at least three pods.
+/// - A HorizontalPodAutoscaler or KEDA ScaledObject targets the StatefulSet, and keeps at least three pods.
+/// - A VerticalPodAutoscaler targets the StatefulSet.
 /// - A PodDisruptionBudget allows one eviction at a time, unless it also selects other workloads.
 /// - An Argo Rollout with `workloadRef` is left out, and the StatefulSet gets its replicas.
-/// - Secrets are left out, as are Helm hooks that do not run at installation.
 /// - Any other object that refers to the Deployment is reported, so that you can change it.
 #[derive(Clone, Debug, clap::Args)]
 #[command(

@@ -1,4 +1,4 @@
-//! Makes the user's NetworkPolicies admit the connections that agents need.
+//! Makes the user's NetworkPolicies admit the connections that agents and dedicated voters need.
 
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::pod::port::REPLICATE;
@@ -48,36 +48,46 @@ fn replace_port(rule: &mut Value, port: i64) -> bool {
     is_replaced
 }
 
-/// Returns a policy with `client_rules` and every other connection that the user's policies block, if there are any.
-/// Call this once the workload has the engine's labels.
+/// Returns the policies with `client_rules` and every other connection that the user's policies block: at most one for
+/// the agents, and one for the dedicated voters. `related` may have the engine's group. Call this once the workload has
+/// the engine's labels.
 pub(super) fn complete(
     input: &Input,
     engine: &DecisionEngine,
+    related: &[Object],
     installation: &Installation,
     client_rules: Vec<Value>,
     notes: &mut Vec<String>,
-) -> Option<Object> {
-    let mut policy = object("networking.k8s.io/v1", "NetworkPolicy", &unused_name(input));
-    let label = policy.label();
-    // It lists only the directions that are already restricted, because it would otherwise restrict them itself.
-    policy.value["spec"] =
-        json!({"podSelector": {"matchLabels": {(labels::ENGINE): input.name}}, "policyTypes": []});
+) -> Vec<Object> {
+    let mut for_agents = empty_policy(input, "agents", labels::ENGINE);
+    let mut for_voters = empty_policy(input, "voters", labels::VOTER);
     if !client_rules.is_empty() {
-        notes.push(format!("{label} admits the application's clients to port {REPLICATE}."));
+        notes.push(format!("{} admits the application's clients to port {REPLICATE}.", for_agents.label()));
     }
     for rule in client_rules {
-        add_rule(&mut policy, Direction::Ingress, rule);
+        add_rule(&mut for_agents, Direction::Ingress, rule);
     }
 
-    let mut objects: Vec<Object> = input.others.iter().chain([&input.workload]).cloned().collect();
-    if has_rules(&policy) {
-        objects.push(policy.clone());
+    let mut objects: Vec<Object> =
+        input.others.iter().chain(related).chain([&input.workload]).cloned().collect();
+    if has_rules(&for_agents) {
+        objects.push(for_agents.clone());
     }
     for gap in production::gaps(engine, &objects, installation).into_iter().filter(|gap| gap.can_be_added) {
+        let policy = if gap.is_for_voters { &mut for_voters } else { &mut for_agents };
+        let label = policy.label();
         notes.push(format!("{label} allows connections from {}{}.", gap.description, breadth(&gap.rule)));
-        add_rule(&mut policy, gap.direction, gap.rule);
+        add_rule(policy, gap.direction, gap.rule);
     }
-    has_rules(&policy).then_some(policy)
+    [for_agents, for_voters].into_iter().filter(has_rules).collect()
+}
+
+/// A policy for the pods whose `label` names the engine. It gets only the directions that are already restricted for
+/// them, because it would otherwise restrict those itself.
+fn empty_policy(input: &Input, suffix: &str, label: &str) -> Object {
+    let mut policy = object("networking.k8s.io/v1", "NetworkPolicy", &unused_name(input, suffix));
+    policy.value["spec"] = json!({"podSelector": {"matchLabels": {(label): input.name}}, "policyTypes": []});
+    policy
 }
 
 /// Says if a rule allows more than its connection.
@@ -107,8 +117,8 @@ fn add_rule(policy: &mut Object, direction: Direction, rule: Value) {
 }
 
 /// The manifests may have the policy of an earlier run.
-fn unused_name(input: &Input) -> String {
-    let mut name = format!("{}-agents", input.name);
+fn unused_name(input: &Input, suffix: &str) -> String {
+    let mut name = format!("{}-{suffix}", input.name);
     while input.others.iter().any(|object| object.kind() == "NetworkPolicy" && object.name() == name) {
         name.push_str("-2");
     }

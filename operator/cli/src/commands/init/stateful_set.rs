@@ -1,15 +1,29 @@
-//! Turns the workload into a StatefulSet of agents. A Deployment cannot give each pod a volume that outlives it.
+//! Turns the workload into a StatefulSet whose pods vote, each with a claim for the log. A Deployment cannot give each
+//! pod a claim.
 
 use decree_crds::labels;
 use serde_json::{Value, json};
 
 use super::input::{Input, remove};
 use super::names;
-use crate::manifest::workload::{is_spread, items, pod_labels, pod_spec, text};
+use crate::manifest::Object;
+use crate::manifest::workload::{items, named, pod_labels, pod_spec, text};
 
 const STORAGE: &str = "10Gi";
 
-/// `engine` is the engine's spec.
+/// Whether the workload is a StatefulSet, or needs a claim in each pod for a volume that the engine names. `engine` is
+/// the engine's spec.
+pub(super) fn is_needed(workload: &Object, engine: &Value) -> bool {
+    let volumes = [&engine["agents"][0]["snapshot"]["volume"], &engine["sidecar"]["volume"]];
+    let mut names = volumes.into_iter().filter_map(|volume| volume["name"].as_str());
+    let needs_claim = |name: &str| {
+        let volume = named(&pod_spec(workload)["volumes"], name);
+        volume.is_none_or(|volume| volume["persistentVolumeClaim"].is_object())
+    };
+    workload.kind() == "StatefulSet" || names.any(needs_claim)
+}
+
+/// Call this before the pod template has the engine's labels. `engine` is the engine's spec.
 pub(super) fn convert(input: &mut Input, engine: &Value, notes: &mut Vec<String>) {
     notes.extend(migration(input));
     let name = names::stateful_set(input.workload.name());
@@ -26,20 +40,7 @@ pub(super) fn convert(input: &mut Input, engine: &Value, notes: &mut Vec<String>
     let spec = &mut workload["spec"];
     // After a restart of all pods, the first one has no quorum without the others.
     spec["podManagementPolicy"] = json!("Parallel");
-    spec["template"]["metadata"]["labels"][labels::ENGINE] = json!(input.name);
-    spec["template"]["metadata"]["labels"][labels::CLASS] = engine["agents"][0]["class"].clone();
     add_claim(spec, text(&engine["sidecar"]["volume"]["name"]), notes);
-
-    let pod = &mut spec["template"]["spec"];
-    if !is_spread(pod) {
-        // Not mandatory, because a pod can run only where its volume is.
-        let terms = ["kubernetes.io/hostname", "topology.kubernetes.io/zone"].map(|key| {
-            let term =
-                json!({"topologyKey": key, "labelSelector": {"matchLabels": {(labels::ENGINE): input.name}}});
-            json!({"weight": 100, "podAffinityTerm": term})
-        });
-        pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] = json!(terms);
-    }
 }
 
 fn replace_deployment(input: &mut Input, name: &str, notes: &mut Vec<String>) {
@@ -91,8 +92,8 @@ fn migration(input: &Input) -> Vec<String> {
     let name = input.workload.name();
     if pod_labels(&input.workload)[labels::ENGINE].is_string() {
         return vec![format!(
-            "If {kind} {name} already runs, its pods hold the log. Do not delete it: follow \
-             docs/how-to/raft.md#move-to-persistent-volumes, and give the new pods their own labels."
+            "If {kind} {name} already runs without these claims, you must replace it. Its pods may hold the only copy \
+             of the log, so check first that the group has dedicated voters. See docs/how-to/raft.md#dedicated-voters."
         )];
     }
     let replacement = if kind == "Deployment" {

@@ -1,4 +1,4 @@
-//! The connections that an agent needs. `docs/how-to/connect-an-application.md` has the same list.
+//! The connections that agents and dedicated voters need. `docs/how-to/connect-an-application.md` has the same list.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -16,6 +16,7 @@ use super::mesh;
 use super::policy::Direction::{self, Egress, Ingress};
 use super::policy::{DNS_PORT, Peer, Pods};
 use super::scope::Scope;
+use super::voters::Voters;
 use crate::manifest::Object;
 use crate::manifest::workload::{is_service_of, items, pod_labels, pod_spec, target_port, text};
 
@@ -30,13 +31,18 @@ const GKE_METADATA: [(IpAddr, i64); 2] = [
 ];
 const ENTRA_URL: &str = "https://login.microsoftonline.com";
 
+/// The name of the port for Raft, in agents and in voters.
+const PEERS_PORT_NAME: &str = "decree-peers";
+/// How messages call the dedicated voters.
+pub(super) const VOTERS: &str = "the voters";
+
 const PEERS_BLOCKED: &str = "PeersBlocked";
 pub(super) const CLIENTS_BLOCKED: &str = "ClientsBlocked";
 const EGRESS_BLOCKED: &str = "EgressBlocked";
 pub(super) const UNVERIFIED: &str = "ConnectionUnverified";
 
 pub(super) struct Connection {
-    /// From the agent's point of view.
+    /// From the point of view of the agent or voter.
     pub(super) direction: Direction,
     pub(super) peer: Peer,
     /// Several if the port is one of these.
@@ -106,13 +112,13 @@ pub(super) fn needed_by(agent: &Agent, scope: &Scope<'_>) -> Vec<Connection> {
             }
         }
     }
-    if has_group {
-        let installation = scope.installation;
-        let name = format!("the operator in namespace {}", installation.operator_namespace);
-        all.push(connection(Ingress, operator(scope), raft, &name, MEMBERSHIP));
-        all.push(connection(Egress, operator(scope), installation.operator_port, &name, MEMBERSHIP));
+    if scope.voters.is_some() {
+        all.extend(with_members(scope, voters(scope), VOTERS));
     }
-    all.push(connection(Egress, Peer::Dns, DNS_PORT, "the cluster's DNS", NAMES));
+    if has_group {
+        all.extend(with_operator(scope));
+    }
+    all.push(to_dns());
     let authorize = agent.replicate.as_ref().and_then(|replicate| replicate.authorize.as_ref());
     if let Some(authorize) = authorize {
         if authorize.uses_service_accounts() {
@@ -123,18 +129,64 @@ pub(super) fn needed_by(agent: &Agent, scope: &Scope<'_>) -> Vec<Connection> {
     }
     let services = service_urls(scope.engine);
     all.extend(services.iter().filter_map(|(field, url)| to_url(scope, url, field, SERVICE)));
-    all.extend(to_identity_services(scope));
+    all.extend(to_identity_services(scope, true));
     all
 }
 
+/// Voters have no application, so they need no service but the bucket and the group's Kafka topics.
+pub(super) fn needed_by_voters(dedicated: &Voters, scope: &Scope<'_>) -> Vec<Connection> {
+    let mut all = with_members(scope, voters(scope), "the other voters");
+    for class in &scope.classes {
+        for workload in &class.workloads {
+            all.extend(with_members(scope, agents(scope, class, workload), "the engine's pods"));
+        }
+    }
+    all.extend(with_operator(scope));
+    all.push(to_dns());
+    for (field, url) in service_urls(scope.engine) {
+        if field.starts_with("snapshots.") || (field == "kafka" && dedicated.uses_kafka) {
+            all.extend(to_url(scope, &url, field, SERVICE));
+        }
+    }
+    all.extend(to_identity_services(scope, dedicated.uses_kafka));
+    all
+}
+
+/// Raft's connections to and from `members`, if at least one end is a dedicated voter.
+fn with_members(scope: &Scope<'_>, members: Pods, name: &str) -> Vec<Connection> {
+    let is_tunneled = mesh::is_ambient(&members) && mesh::is_ambient(&voters(scope));
+    let peer = Peer::Pods(members);
+    let mut all = Vec::new();
+    for direction in [Ingress, Egress] {
+        all.push(connection(direction, peer.clone(), port::PEERS.into(), name, RAFT));
+        if is_tunneled {
+            all.push(connection(direction, peer.clone(), mesh::TUNNEL_PORT, name, TUNNEL));
+        }
+    }
+    all
+}
+
+fn with_operator(scope: &Scope<'_>) -> [Connection; 2] {
+    let installation = scope.installation;
+    let name = format!("the operator in namespace {}", installation.operator_namespace);
+    [
+        connection(Ingress, operator(scope), port::PEERS.into(), &name, MEMBERSHIP),
+        connection(Egress, operator(scope), installation.operator_port, &name, MEMBERSHIP),
+    ]
+}
+
+fn to_dns() -> Connection {
+    connection(Egress, Peer::Dns, DNS_PORT, "the cluster's DNS", NAMES)
+}
+
 /// Where a sidecar without a Secret may get its credentials for the bucket and for Amazon MSK.
-fn to_identity_services(scope: &Scope<'_>) -> Vec<Connection> {
+fn to_identity_services(scope: &Scope<'_>, uses_kafka: bool) -> Vec<Connection> {
     let bucket =
         scope.engine.spec.bucket().filter(|bucket| bucket.secret.is_none() && bucket.endpoint.is_none());
     let provider = bucket.map(|bucket| bucket.provider);
     let iam = scope.engine.spec.kafka.as_ref().and_then(|kafka| kafka.aws_iam.as_ref());
     let mut all = Vec::new();
-    if provider == Some(Provider::S3) || iam.is_some_and(|iam| iam.secret.is_none()) {
+    if provider == Some(Provider::S3) || (uses_kafka && iam.is_some_and(|iam| iam.secret.is_none())) {
         all.push(connection(Egress, Peer::Address(POD_IDENTITY_AGENT), 80, "EKS Pod Identity", IDENTITY));
     }
     if provider == Some(Provider::Azure) {
@@ -160,9 +212,23 @@ pub(super) fn agents(scope: &Scope<'_>, class: &Class<'_>, workload: &Object) ->
         }
     }
     named_ports.push((port::REPLICATE_NAME.into(), port::REPLICATE.into()));
-    named_ports.push(("decree-peers".into(), port::PEERS.into()));
-    let selector = json!({(labels::ENGINE): scope.engine.name_any()});
-    pods(scope, scope.namespace, class.pod_labels(workload), selector, named_ports)
+    named_ports.push((PEERS_PORT_NAME.into(), port::PEERS.into()));
+    pods(scope, scope.namespace, class.pod_labels(workload), selector(scope, labels::ENGINE), named_ports)
+}
+
+/// The dedicated voters' pods. They have none of the workload's labels.
+pub(super) fn voters(scope: &Scope<'_>) -> Pods {
+    let own = selector(scope, labels::VOTER);
+    pods(scope, scope.namespace, own.clone(), own, vec![(PEERS_PORT_NAME.into(), port::PEERS.into())])
+}
+
+/// Whether `pods` are the engine's agents or its voters.
+pub(super) fn are_members(scope: &Scope<'_>, pods: &Pods) -> bool {
+    [labels::ENGINE, labels::VOTER].into_iter().any(|label| pods.selector == selector(scope, label))
+}
+
+fn selector(scope: &Scope<'_>, label: &str) -> Value {
+    json!({(label): scope.engine.name_any()})
 }
 
 fn pods(

@@ -10,7 +10,7 @@ pub(crate) struct Placement {
 }
 
 /// Reports a node, or else a zone, without which the group has no quorum.
-pub(crate) fn check(voters: &[Placement]) -> Option<Finding> {
+pub(crate) fn check(voters: &[Placement], are_dedicated: bool) -> Option<Finding> {
     // A smaller group survives no failure at all, and has its own finding.
     if voters.len() < 3 {
         return None;
@@ -20,7 +20,7 @@ pub(crate) fn check(voters: &[Placement]) -> Option<Finding> {
         return Some(Finding::failure(
             "VotersShareNode",
             format!("Node {node} runs so many of the group's voters that its failure stops all writes."),
-            advice("kubernetes.io/hostname"),
+            advice("kubernetes.io/hostname", are_dedicated),
         ));
     }
     let zones: Vec<_> = voters.iter().map(|voter| voter.zone.as_deref()).collect();
@@ -28,7 +28,7 @@ pub(crate) fn check(voters: &[Placement]) -> Option<Finding> {
     Some(Finding::warning(
         "VotersShareZone",
         format!("Zone {zone} runs so many of the group's voters that its failure stops all writes."),
-        advice("topology.kubernetes.io/zone"),
+        advice("topology.kubernetes.io/zone", are_dedicated),
     ))
 }
 
@@ -40,7 +40,13 @@ fn indispensable<'a>(places: &[Option<&'a str>]) -> Option<&'a str> {
     })
 }
 
-fn advice(key: &str) -> String {
+fn advice(key: &str, are_dedicated: bool) -> String {
+    if are_dedicated {
+        return format!(
+            "Provide nodes with three values of {key} that the group's spec.voterPods allows. Then delete a voter's \
+             pod and its claim, one voter at a time."
+        );
+    }
     format!(
         "Add a topologySpreadConstraint for {key} with whenUnsatisfiable: DoNotSchedule and minDomains: 3. If a volume \
          ties a pod to its place, delete that pod and its claims, one pod at a time."

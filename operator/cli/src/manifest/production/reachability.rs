@@ -1,4 +1,6 @@
-//! Finds the connections that agents need and NetworkPolicies do not allow.
+//! Finds the connections that agents and dedicated voters need, and that NetworkPolicies do not allow.
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -14,7 +16,9 @@ pub(crate) struct Gap {
     pub(crate) rule: Value,
     /// The connection, as in `class app to the API server on port 443`.
     pub(crate) description: String,
-    /// Whether the rule belongs in a policy for the agents, and overrides no choice of addresses.
+    /// Whether the dedicated voters need the connection. Otherwise the agents do.
+    pub(crate) is_for_voters: bool,
+    /// Whether the rule belongs in a policy for those pods, and overrides no choice of addresses.
     pub(crate) can_be_added: bool,
     pub(super) finding: Finding,
 }
@@ -26,35 +30,40 @@ pub(super) fn gaps(scope: &Scope<'_>) -> Vec<Gap> {
         for workload in &class.workloads {
             let agents = connections::agents(scope, class, workload);
             let name = format!("class {}", class.agent.class);
-            for gap in needed.iter().filter_map(|connection| gap(scope, &agents, &name, connection)) {
-                if gaps.iter().all(|known| known.finding.message != gap.finding.message) {
-                    gaps.push(gap);
-                }
-            }
+            gaps.extend(needed.iter().filter_map(|connection| gap(scope, &agents, &name, connection)));
         }
     }
+    if let Some(dedicated) = &scope.voters {
+        let voters = connections::voters(scope);
+        for connection in connections::needed_by_voters(dedicated, scope) {
+            let found = gap(scope, &voters, connections::VOTERS, &connection);
+            gaps.extend(found.map(|gap| Gap { is_for_voters: true, ..gap }));
+        }
+    }
+    let mut messages = BTreeSet::new();
+    gaps.retain(|gap| messages.insert(gap.finding.message.clone()));
     gaps
 }
 
-/// Evaluates the agents' end, and then the peer's if it is known.
-fn gap(scope: &Scope<'_>, agents: &Pods, name: &str, connection: &Connection) -> Option<Gap> {
+/// Evaluates the end of `members`, and then the peer's if it is known.
+fn gap(scope: &Scope<'_>, members: &Pods, name: &str, connection: &Connection) -> Option<Gap> {
     let ports: Vec<_> = connection.ports.iter().map(i64::to_string).collect();
     let (from, to) = match connection.direction {
         Direction::Ingress => (connection.peer_name.as_str(), name),
         Direction::Egress => (name, connection.peer_name.as_str()),
     };
     let description = format!("{from} to {to} on port {}", ports.join(" or "));
-    let own_end = End { pods: agents, direction: connection.direction, peer: &connection.peer };
+    let own_end = End { pods: members, direction: connection.direction, peer: &connection.peer };
     if let Some(gap) = evaluate(scope, &own_end, connection, &description) {
         return Some(gap);
     }
     let Peer::Pods(pods) = &connection.peer else { return None };
-    // The other agents are evaluated in their turn.
-    if pods.selector == agents.selector {
+    // The other agents and voters are evaluated in their turn.
+    if connections::are_members(scope, pods) {
         return None;
     }
     let other_end =
-        End { pods, direction: connection.direction.opposite(), peer: &Peer::Pods(agents.clone()) };
+        End { pods, direction: connection.direction.opposite(), peer: &Peer::Pods(members.clone()) };
     evaluate(scope, &other_end, connection, &description).map(|gap| Gap { can_be_added: false, ..gap })
 }
 
@@ -91,5 +100,12 @@ fn evaluate(scope: &Scope<'_>, end: &End<'_>, connection: &Connection, descripti
     let overrides_choice =
         !matches!(end.peer, Peer::Pods(_) | Peer::Dns) && verdicts.contains(&Verdict::Unknown);
     let can_be_added = is_needed && !overrides_choice;
-    Some(Gap { direction, rule, description: description.to_owned(), can_be_added, finding })
+    Some(Gap {
+        direction,
+        rule,
+        description: description.to_owned(),
+        is_for_voters: false,
+        can_be_added,
+        finding,
+    })
 }

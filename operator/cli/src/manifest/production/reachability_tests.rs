@@ -58,6 +58,13 @@ impl Case {
         self
     }
 
+    /// Adds the group, for which the operator runs voters because the pods have no claim.
+    fn with_voters(mut self, spec: &Value) -> Self {
+        let value = json!({"kind": "ConsensusGroup", "metadata": {"name": "g"}, "spec": spec});
+        self.objects.push(Object { source: String::new(), value });
+        self
+    }
+
     /// Each blocked connection without the class, or with a `?` if it is only unverified.
     fn blocked(&self) -> String {
         let engine = serde_json::from_value(self.engine.clone()).unwrap();
@@ -215,6 +222,44 @@ fn the_operators_own_policies_count_too() {
     let case = Case::new().with_policy("decree-system", "ingress", "{ports: [{port: 8080}]}");
     assert_eq!(case.with_policy("decree-system", "egress", "").blocked(), "operator:7073, operator:8443");
     assert_eq!(Case::new().with_policy("elsewhere", "ingress", "").blocked(), "");
+}
+
+#[test]
+fn a_policy_for_the_applications_labels_admits_no_voter() {
+    let rules = "{ports: [{port: 7072}]}, {from: [{podSelector: {matchLabels: {app: a}}}]}, \
+                 {from: [{namespaceSelector: {matchLabels: {team: platform}}}]}";
+    let case = Case::new().with_policy("shop", "ingress", rules);
+    assert_eq!(case.blocked(), "");
+    assert_eq!(case.with_voters(&json!({})).blocked(), "voters:7073, other voters to voters:7073");
+    let ephemeral = json!({"storage": {"ephemeral": true}});
+    assert_eq!(Case::new().with_policy("shop", "ingress", rules).with_voters(&ephemeral).blocked(), "");
+}
+
+#[test]
+fn voters_need_the_bucket_and_the_groups_topics_but_no_service_of_the_application() {
+    let of_voters = |group: Value| {
+        let mut case = Case::new().with_voters(&group).with_policy("shop", "egress", RAFT_AND_DNS);
+        let spec = &mut case.engine["spec"];
+        spec["kafka"] = json!({"bootstrapServers": ["kafka.data:9092"]});
+        spec["snapshots"] = json!({"s3": {"bucket": "b", "secret": {"name": "s"}}});
+        spec["upstreams"] = json!([{"name": "u", "url": "https://llm.example"}]);
+        let blocked = case.blocked();
+        blocked.split(", ").filter_map(|gap| gap.strip_prefix("voters to ")).collect::<Vec<_>>().join(", ")
+    };
+    let bucket = "s3.amazonaws.com (snapshots.s3):443";
+    assert_eq!(of_voters(json!({})), bucket);
+    assert_eq!(of_voters(json!({"ingest": {}})), format!("kafka.data (kafka):9092, {bucket}"));
+}
+
+#[test]
+fn ambient_mode_needs_its_tunnel_to_and_between_voters() {
+    let rules = "{ports: [{port: 7072}, {port: 7073}]}, {from: [{podSelector: {matchLabels: {app: a}}}]}";
+    let mut case = Case::new().with_voters(&json!({})).with_policy("shop", "ingress", rules);
+    assert_eq!(case.blocked(), "");
+    let labels = json!({"istio.io/dataplane-mode": "ambient"});
+    let value = json!({"kind": "Namespace", "metadata": {"name": "shop", "labels": labels}});
+    case.objects.push(Object { source: String::new(), value });
+    assert_eq!(case.blocked(), "voters:15008, other voters to voters:15008");
 }
 
 #[test]

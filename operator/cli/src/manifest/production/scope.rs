@@ -6,12 +6,17 @@ use serde_json::{Value, json};
 use super::class::Class;
 use super::installation::Installation;
 use super::policy::{Direction, NAMESPACE_NAME, Pods, is_policy, restricts};
-use crate::manifest::Object;
+use super::voters::Voters;
+use crate::manifest::{GROUP, Object};
 
 pub(super) struct Scope<'a> {
     pub(super) engine: &'a DecisionEngine,
     pub(super) namespace: &'a str,
     pub(super) classes: Vec<Class<'a>>,
+    /// `None` if the engine names no group, or if that is not among the objects.
+    pub(super) group: Option<&'a Object>,
+    /// The group's dedicated voters, if it has or will get any.
+    pub(super) voters: Option<Voters>,
     /// The objects that may be in the engine's namespace.
     pub(super) objects: Vec<&'a Object>,
     pub(super) installation: &'a Installation,
@@ -32,7 +37,11 @@ impl<'a> Scope<'a> {
             engine.spec.agents.iter().map(|agent| Class::of(engine, agent, &objects)).collect();
         let mut workloads = classes.iter().flat_map(|class| class.workloads.iter().copied());
         let namespace = declared.or(workloads.find_map(Object::namespace)).unwrap_or("default");
-        Self { engine, namespace, classes, objects, installation, all }
+        let group = engine.spec.consensus_group.as_ref().and_then(|reference| {
+            objects.iter().copied().find(|object| object.kind() == GROUP && object.name() == reference.name)
+        });
+        let voters = group.and_then(|group| Voters::of(&engine.spec, &group.value, &classes));
+        Self { engine, namespace, classes, group, voters, objects, installation, all }
     }
 
     pub(super) fn find(&self, kind: &str, name: &str) -> Option<&'a Object> {

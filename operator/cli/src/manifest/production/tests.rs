@@ -46,6 +46,8 @@ alerts: {kind: PrometheusRule, spec: {groups: [{rules: [{alert: DecreeAgentHalte
 ";
 const HANDOVER_WITH_ISTIO: &str = "class: {rollout: {strategy: Handover}}, \
     namespace: {kind: Namespace, metadata: {name: shop, labels: {istio-injection: enabled}}}";
+const AMBIENT: &str =
+    "namespace: {kind: Namespace, metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient}}}";
 /// The expected reasons, and a merge patch.
 const CASES: &str = "
 | {}
@@ -79,10 +81,39 @@ ManifestMissing | {pods: {metadata: {namespace: other}}}
 TooFewVoters | {group: {spec: {voters: 1}}}
 TooFewVoters | {pods: {spec: {replicas: 2}}}
 TooFewReplicas TooFewVoters | {scaler: {kind: HorizontalPodAutoscaler, spec: {scaleTargetRef: {kind: StatefulSet, name: p}}}}
-LogEphemeral | {engine: {spec: {sidecar: {volume: null}}}}
-LogEphemeral | {engine: {spec: {sidecar: {volume: {name: tmp}}}}}
+LogEphemeral | {NO_LOG_VOLUME, group: {spec: {storage: {ephemeral: true}}}}
+LogEphemeral | {engine: {spec: {sidecar: {volume: {name: tmp}}}}, group: {spec: {storage: {ephemeral: true}}}}
+| {group: {spec: {storage: {ephemeral: true}}}}
+| {NO_LOG_VOLUME}
+| {engine: {spec: {sidecar: {volume: {name: tmp}}}}}
+| {NO_LOG_VOLUME, group: {spec: {storage: {ephemeral: true}}, status: {dedicatedVoters: true}}}
+| {NO_LOG_VOLUME, pods: {kind: Deployment, spec: {replicas: 2, volumeClaimTemplates: null}}, budget: {spec: {selector: {matchLabels: null}}}}
+| {NO_LOG_VOLUME, budget: {spec: {selector: {matchLabels: null}}}}
+| {NO_LOG_VOLUME, pods: {kind: Deployment, spec: {replicas: 0}}, rollout: {kind: Rollout, spec: {replicas: 2, workloadRef: {kind: Deployment, name: p}}}}
+TooFewReplicas | {NO_LOG_VOLUME, pods: {spec: {replicas: 1}}}
+TooFewVoters | {NO_LOG_VOLUME, group: {spec: {voters: 1}}}
+LogEphemeral | {NO_LOG_VOLUME, group: {status: {members: [{pod: p-0, role: Voter}]}}}
+| {NO_LOG_VOLUME, group: {status: {members: [{pod: p-0, role: Learner}, {pod: decree-raft-e-0, role: Voter, claim: c}]}}}
+QuotaTooSmall | {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {requests.storage: 5Gi}}}}
+| {quota: {kind: ResourceQuota, spec: {hard: {requests.storage: 5Gi}}}}
+| {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {requests.storage: 6Gi, persistentvolumeclaims: 3, pods: 1}}}}
+| {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {requests.storage: 5Gi}}}, group: {spec: {storage: {size: 1Gi}}}}
+QuotaTooSmall | {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {requests.storage: 6Gi}}}, claim: {CLAIM, spec: {resources: {requests: {storage: 1Mi}}}}}
+QuotaTooSmall | {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {persistentvolumeclaims: '3'}}}, claim: {CLAIM}}
+| {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {persistentvolumeclaims: '3'}}}, claim: {kind: PersistentVolumeClaim, metadata: {labels: {decree.dev/voter: e}}}}
+| {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {fast.storageclass.storage.k8s.io/requests.storage: 0}}}}
+QuotaTooSmall | {NO_LOG_VOLUME, quota: {kind: ResourceQuota, spec: {hard: {fast.storageclass.storage.k8s.io/requests.storage: 0}}}, group: {spec: {storage: {class: fast}}}}
+PeersBlocked | {NO_LOG_VOLUME, policy: {spec: {podSelector: {matchLabels: {a: null, decree.dev/voter: e}}}}}
+ConnectionUnverified | {NO_LOG_VOLUME, AMBIENT, strict: {kind: PeerAuthentication, spec: {mtls: {mode: STRICT}}}}
+ConnectionUnverified | {NO_LOG_VOLUME, AMBIENT, open: {kind: PeerAuthentication, spec: {selector: {matchLabels: {decree.dev/engine: e}}, OPEN_PORT}}}
+| {NO_LOG_VOLUME, AMBIENT, strict: {kind: PeerAuthentication, spec: {mtls: {mode: STRICT}}}, open: {kind: PeerAuthentication, spec: {selector: {matchLabels: {decree.dev/voter: e}}, OPEN_PORT}}}
+| {NO_LOG_VOLUME, AMBIENT}
+| {NO_LOG_VOLUME, strict: {kind: PeerAuthentication, spec: {mtls: {mode: STRICT}}}}
 | {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}}}}
-LogEphemeral | {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}, durability: Quorum}}}
+TooFewVoters | {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}}}, pods: {spec: {replicas: 2}}}
+| {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}, durability: Quorum}}}
+LogEphemeral | {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}, durability: Quorum, storage: {ephemeral: true}}}}
+LogEphemeral | {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {guarantee: AtLeastOnce}, durability: Published}}}
 NotSpread | {pods: {spec: {template: {spec: {topologySpreadConstraints: []}}}}}
 VotersShareNode | {voters: [[a, x], [b, y], [a, x]]}
 VotersShareNode | {voters: [[a], [a], [b], [c]]}
@@ -156,6 +187,9 @@ pub(crate) fn provoke_each_finding() -> BTreeMap<String, Level> {
             "STATE",
             "class: {snapshot: {volume: {name: m}}}, container: {volumeMounts: [{name: m}]}",
         );
+        let patch = patch.replace("NO_LOG_VOLUME", "engine: {spec: {sidecar: {volume: null}}}");
+        let patch = patch.replace("AMBIENT", AMBIENT);
+        let patch = patch.replace("OPEN_PORT", "portLevelMtls: {'7073': {mode: PERMISSIVE}}");
         let patch = patch.replace("ISTIO", HANDOVER_WITH_ISTIO);
         let patch = patch.replace("CLAIM", "kind: PersistentVolumeClaim, metadata: {name: m}");
         let mut all: Value = serde_yaml::from_str(SOUND).unwrap();
@@ -175,7 +209,7 @@ pub(crate) fn provoke_each_finding() -> BTreeMap<String, Level> {
             node: place[0].as_str().map(str::to_owned),
             zone: place[1].as_str().map(str::to_owned),
         });
-        findings.extend(placement::check(&voters.collect::<Vec<_>>()));
+        findings.extend(placement::check(&voters.collect::<Vec<_>>(), false));
         findings.retain(|finding| finding.level != Level::Ok);
         let reasons: Vec<_> = findings.iter().map(|finding| finding.reason.as_deref().unwrap()).collect();
         let mut distinct = reasons.clone();

@@ -3,18 +3,23 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{DEPLOYMENT, INIT, VALIDATE, directory_with, written};
+use super::{DEPLOYMENT, INIT, VALIDATE, deployment_with_claim, directory_with, documents, written};
 use crate::support::assert_script;
 
 const OWN_PODS: &str = "{matchLabels: {app: opa}}";
 
 /// Runs `init` on `deployment` and on objects that are given as an API version, a kind and a spec.
 fn convert(deployment: &str, others: &[(&str, &str, &str)], expected_note: &str) -> TempDir {
-    let documents = others.iter().map(|(version, kind, spec)| {
+    let objects = others.iter().map(|(version, kind, spec)| {
         format!("---\n{{apiVersion: {version}, kind: {kind}, metadata: {{name: opa}}, spec: {spec}}}\n")
     });
-    let directory = directory_with(&format!("{deployment}{}", documents.collect::<String>()));
-    assert_script(directory.path(), &format!("{INIT} --state-check /v1/data"), 0, expected_note);
+    let directory = directory_with(&format!("{deployment}{}", objects.collect::<String>()));
+    assert_script(
+        directory.path(),
+        &format!("{INIT} --state-check /v1/data --start-empty"),
+        0,
+        expected_note,
+    );
     directory
 }
 
@@ -22,38 +27,59 @@ fn with_policy(spec: &str, expected_note: &str) -> TempDir {
     convert(DEPLOYMENT, &[("networking.k8s.io/v1", "NetworkPolicy", spec)], expected_note)
 }
 
-fn added_policy(directory: &TempDir) -> Value {
-    let [_group, _writer, mut policy, _engine] = written(directory, "engine.yaml");
-    policy["spec"].take()
+/// The spec of each new policy.
+fn added_policies<const N: usize>(directory: &TempDir) -> [Value; N] {
+    let policies =
+        documents(directory, "engine.yaml").into_iter().filter(|object| object["kind"] == "NetworkPolicy");
+    policies.map(|mut policy| policy["spec"].take()).collect::<Vec<_>>().try_into().unwrap()
 }
 
 #[test]
-fn a_namespace_that_denies_everything_gets_exactly_the_connections_that_agents_need() {
+fn a_namespace_that_denies_everything_gets_exactly_the_connections_that_agents_and_voters_need() {
     let directory =
         with_policy("{podSelector: {}, policyTypes: [Ingress, Egress]}", "only within the namespace");
     assert_script(directory.path(), VALIDATE, 0, "is valid");
     let tcp = |port: u16| json!({"port": port, "protocol": "TCP"});
     let agents = json!({"matchLabels": {"decree.dev/engine": "opa"}});
+    let voters = json!({"matchLabels": {"decree.dev/voter": "opa"}});
+    let dns = json!({"ports": [{"port": 53, "protocol": "UDP"}, tcp(53), {"port": 5353, "protocol": "UDP"}, tcp(5353)]});
     let operator = json!({
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "decree-system"}},
         "podSelector": {"matchLabels": {"app.kubernetes.io/name": "decree", "app.kubernetes.io/component": "operator"}},
     });
-    let expected = json!({
+    let for_agents = json!({
         "podSelector": agents,
         "policyTypes": ["Ingress", "Egress"],
         "ingress": [
             {"from": [{"podSelector": {}}], "ports": [tcp(7072)]},
             {"from": [{"podSelector": agents}], "ports": [tcp(7073)]},
+            {"from": [{"podSelector": voters}], "ports": [tcp(7073)]},
             {"from": [operator], "ports": [tcp(7073)]},
         ],
         "egress": [
             {"to": [{"podSelector": agents}], "ports": [tcp(7073)]},
+            {"to": [{"podSelector": voters}], "ports": [tcp(7073)]},
             {"to": [operator], "ports": [tcp(8443)]},
-            {"ports": [{"port": 53, "protocol": "UDP"}, tcp(53), {"port": 5353, "protocol": "UDP"}, tcp(5353)]},
+            dns,
             {"ports": [tcp(443), tcp(6443)]},
         ],
     });
-    assert_eq!(added_policy(&directory), expected);
+    let for_voters = json!({
+        "podSelector": voters,
+        "policyTypes": ["Ingress", "Egress"],
+        "ingress": [
+            {"from": [{"podSelector": voters}], "ports": [tcp(7073)]},
+            {"from": [{"podSelector": agents}], "ports": [tcp(7073)]},
+            {"from": [operator], "ports": [tcp(7073)]},
+        ],
+        "egress": [
+            {"to": [{"podSelector": voters}], "ports": [tcp(7073)]},
+            {"to": [{"podSelector": agents}], "ports": [tcp(7073)]},
+            {"to": [operator], "ports": [tcp(8443)]},
+            dns,
+        ],
+    });
+    assert_eq!(added_policies::<2>(&directory), [for_agents, for_voters]);
     let elsewhere = format!("{VALIDATE} --operator-namespace ops");
     assert_script(
         directory.path(),
@@ -74,7 +100,9 @@ fn the_applications_clients_and_no_others_reach_the_sidecar() {
     assert_script(own.path(), VALIDATE, 0, "is valid");
     let [changed] = written(&own, "resources.yaml");
     assert_eq!(changed["spec"]["ingress"], json!([{"from": edge, "ports": [{"port": 7072}]}]));
-    let added = added_policy(&own);
+    // No policy restricts the voters, so they get none.
+    let [added] = added_policies(&own);
+    assert!(added.to_string().contains("decree.dev/voter"), "{added}");
     assert_eq!(added["policyTypes"], json!(["Ingress"]));
     assert!(!added.to_string().contains("7072"), "{added}");
 
@@ -82,19 +110,52 @@ fn the_applications_clients_and_no_others_reach_the_sidecar() {
     let shared = with_policy(&spec("{}"), "FAIL  AppPortExposed");
     let [unchanged] = written(&shared, "resources.yaml");
     assert_eq!(unchanged["spec"]["ingress"][0]["ports"], json!([{"port": 8181}]));
-    assert_eq!(
-        added_policy(&shared)["ingress"][0],
-        json!({"from": edge, "ports": [{"port": 7072, "protocol": "TCP"}]})
-    );
+    let [for_agents, for_voters] = added_policies(&shared);
+    assert_eq!(for_agents["ingress"][0], json!({"from": edge, "ports": [{"port": 7072, "protocol": "TCP"}]}));
+    assert_eq!(for_voters["policyTypes"], json!(["Ingress"]));
 }
 
 #[test]
-fn autoscalers_and_budgets_keep_a_quorum() {
+fn pods_that_vote_need_no_rules_for_dedicated_voters() {
+    let deny_all =
+        ("networking.k8s.io/v1", "NetworkPolicy", "{podSelector: {}, policyTypes: [Ingress, Egress]}");
+    let directory = convert(&deployment_with_claim(""), &[deny_all], "only within the namespace");
+    assert_script(directory.path(), VALIDATE, 0, "is valid");
+    let [added] = added_policies(&directory);
+    assert!(!added.to_string().contains("decree.dev/voter"), "{added}");
+}
+
+#[test]
+fn a_deployments_rollout_autoscaler_and_budget_are_kept() {
+    let autoscaler = "{scaleTargetRef: {kind: Rollout, name: opa}, minReplicas: 2, maxReplicas: 30}";
+    let budget = format!("{{minAvailable: 1, selector: {OWN_PODS}}}");
+    let others = [
+        ("argoproj.io/v1alpha1", "Rollout", "{workloadRef: {kind: Deployment, name: opa}}"),
+        ("autoscaling/v2", "HorizontalPodAutoscaler", autoscaler),
+        ("policy/v1", "PodDisruptionBudget", &budget),
+    ];
+    let directory = convert(&DEPLOYMENT.replace("replicas: 2", "replicas: 0"), &others, "opa scales on CPU");
+    assert_script(directory.path(), VALIDATE, 0, "is valid");
+    let kept: [Value; 3] = written(&directory, "resources.yaml");
+    for (object, (_, kind, spec)) in kept.iter().zip(others) {
+        assert_eq!(object["spec"], serde_yaml::from_str::<Value>(spec).unwrap(), "{kind}");
+    }
+}
+
+#[test]
+fn a_quota_without_room_for_the_voters_is_reported() {
+    let quota = ("v1", "ResourceQuota", "{hard: {persistentvolumeclaims: 2}}");
+    convert(DEPLOYMENT, &[quota], "FAIL  QuotaTooSmall: persistentvolumeclaims of ResourceQuota opa");
+}
+
+#[test]
+fn a_stateful_sets_autoscalers_and_budgets_keep_a_quorum() {
     let keda =
         "{scaleTargetRef: {name: opa}, idleReplicaCount: 0, maxReplicaCount: 2, fallback: {replicas: 1}}";
     let budget = format!("{{minAvailable: 1, selector: {OWN_PODS}}}");
     let others = [("keda.sh/v1alpha1", "ScaledObject", keda), ("policy/v1", "PodDisruptionBudget", &budget)];
-    let directory = convert(DEPLOYMENT, &others, "ScaledObject opa now keeps at least 3 pods");
+    let directory =
+        convert(&deployment_with_claim(""), &others, "ScaledObject opa now keeps at least 3 pods");
     assert_script(directory.path(), VALIDATE, 0, "is valid");
     let [keda, budget] = written(&directory, "resources.yaml");
     let expected = json!({
@@ -147,8 +208,11 @@ fn a_rollout_hands_over_its_replicas_and_what_cannot_be_converted_is_named() {
         ("autoscaling.k8s.io/v1", "VerticalPodAutoscaler", "{targetRef: {kind: Rollout, name: opa}}"),
         ("flagger.app/v1beta1", "Canary", "{targetRef: {kind: Deployment, name: opa}}"),
     ];
-    let directory =
-        convert(DEPLOYMENT, &others, "in.yaml: Canary opa still refers to Deployment opa, in spec.targetRef");
+    let directory = convert(
+        &deployment_with_claim(""),
+        &others,
+        "in.yaml: Canary opa still refers to Deployment opa, in spec.targetRef",
+    );
     assert_script(directory.path(), VALIDATE, 1, "FAIL  StaleReference: spec.targetRef of Canary opa");
     let [set] = written(&directory, "workload.yaml");
     assert_eq!(set["spec"]["replicas"], 4);
@@ -170,8 +234,8 @@ fn prometheus_scrapes_through_the_sidecar() {
         ("monitoring.coreos.com/v1", "ServiceMonitor", "{selector: {}, endpoints: [{targetPort: 8181}]}"),
     ];
     let directory = convert(&deployment, &others, "annotation checks names port 8181");
-    let [set] = written(&directory, "workload.yaml");
-    assert_eq!(set["spec"]["template"]["metadata"]["annotations"]["prometheus.io/port"], "7072");
+    let [workload] = written(&directory, "workload.yaml");
+    assert_eq!(workload["spec"]["template"]["metadata"]["annotations"]["prometheus.io/port"], "7072");
     let [_service, pods, services] = written(&directory, "resources.yaml");
     assert_eq!(pods["spec"]["podMetricsEndpoints"], json!([{"portNumber": 7072}, {"port": "api"}]));
     assert_eq!(services["spec"]["endpoints"], json!([{"targetPort": 7072}]));
@@ -180,8 +244,9 @@ fn prometheus_scrapes_through_the_sidecar() {
 #[test]
 fn names_that_only_a_deployment_may_have_are_replaced() {
     let name = format!("3rd.{}", "x".repeat(60));
-    let deployment =
-        DEPLOYMENT.replacen("name: opa", &format!("name: {name}"), 1).replace("name: key,", "name: decree,");
+    let deployment = deployment_with_claim("")
+        .replacen("name: opa", &format!("name: {name}"), 1)
+        .replace("name: key,", "name: decree,");
     let autoscaler = format!("{{scaleTargetRef: {{kind: Deployment, name: {name}}}, maxReplicas: 3}}");
     let others = [("autoscaling/v2", "HorizontalPodAutoscaler", autoscaler.as_str())];
     let directory = convert(&deployment, &others, "The StatefulSet is called 3rd-xxx");

@@ -3,10 +3,10 @@
 use super::{DEPLOYMENT, INIT, VALIDATE, directory_with, written};
 use crate::support::{ENGINE, assert_script};
 
-const STRATEGY: &str = "  strategy: {type: Recreate}\n";
+const REPLICAS: &str = "  replicas: 2\n";
 
 fn with_replicas(count: &str) -> String {
-    DEPLOYMENT.replace(STRATEGY, &format!("  replicas: {count}\n"))
+    DEPLOYMENT.replace(REPLICAS, &format!("  replicas: {count}\n"))
 }
 
 #[test]
@@ -14,8 +14,8 @@ fn every_spelling_of_a_number_counts() {
     for spelling in ["8", "8.0", "0.8e1", "010", "0x8", "+8"] {
         let directory = directory_with(&with_replicas(spelling));
         assert_script(directory.path(), &format!("{INIT} --state-check /"), 0, "Wrote engine");
-        let [set] = written(&directory, "workload.yaml");
-        assert_eq!(set["spec"]["replicas"], 8, "{spelling}");
+        let [deployment] = written(&directory, "workload.yaml");
+        assert_eq!(deployment["spec"]["replicas"], 8, "{spelling}");
         let respell = format!("sed -i 's/replicas: 8/replicas: {spelling}/' decree/workload.yaml");
         assert_script(directory.path(), &format!("{respell} && {VALIDATE}"), 0, "is valid");
     }
@@ -29,7 +29,7 @@ fn a_refusal_names_the_file_the_object_and_the_field() {
         (with_replicas("'3'"), "Deployment opa", "spec.replicas: must be a 32-bit integer"),
         (with_replicas("2.5"), "Deployment opa", "spec.replicas: must be a 32-bit integer"),
         (
-            DEPLOYMENT.replace(STRATEGY, "  replica: 3\n"),
+            DEPLOYMENT.replace(REPLICAS, "  replica: 3\n"),
             "Deployment opa",
             "spec.replica: unknown field. Did you mean replicas?",
         ),

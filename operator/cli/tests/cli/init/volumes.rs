@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{DEPLOYMENT, VALIDATE, directory_with, written};
+use super::{VALIDATE, deployment_with_claim, directory_with, written};
 use crate::support::assert_script;
 
 const INIT: &str = "decree init -f in.yaml --replicate 'PUT /v1/' --start-empty";
@@ -16,10 +16,7 @@ spec: {accessModes: [ReadWriteMany], storageClassName: fast, volumeName: old, re
 
 /// The manifests with a mount of the claim that has these further fields.
 fn with_claim(mount: &str) -> String {
-    let deployment = DEPLOYMENT
-        .replace("volumes: [", "volumes: [{name: data, persistentVolumeClaim: {claimName: files}}, ")
-        .replace("volumeMounts: [", &format!("volumeMounts: [{{name: data, mountPath: /data{mount}}}, "));
-    format!("{deployment}{CLAIM}")
+    deployment_with_claim(mount) + CLAIM
 }
 
 #[test]
@@ -35,6 +32,7 @@ fn a_writable_claim_becomes_one_for_each_pod_and_its_files_are_compared() {
     assert_eq!(class["app"].get("stateCheck"), None);
 
     let [set] = written(&directory, "workload.yaml");
+    assert_eq!((set["kind"].as_str(), set["spec"].get("strategy")), (Some("StatefulSet"), None));
     let expected = json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"},
         "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "fast", "resources": {"requests": {"storage": "2Gi"}}},
@@ -77,8 +75,10 @@ fn the_manifests_user_is_kept() {
 fn a_read_only_claim_stays_shared() {
     let directory = directory_with(&with_claim(", readOnly: true"));
     assert_script(directory.path(), super::INIT, 0, "FAIL  NoStateCheck");
-    let [set] = written(&directory, "workload.yaml");
-    assert_eq!(set["spec"]["template"]["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"], "files");
+    let [workload] = written(&directory, "workload.yaml");
+    assert_eq!(workload["kind"], "Deployment");
+    let volume = &workload["spec"]["template"]["spec"]["volumes"][0];
+    assert_eq!(volume["persistentVolumeClaim"]["claimName"], "files");
 }
 
 #[test]

@@ -36,8 +36,10 @@ const ENGINE_KINDS: [Kind; 7] = [
     POLICY,
 ];
 /// Lacking the permission to list these is only a warning.
-const OPTIONAL_KINDS: [Kind; 3] = [
+const OPTIONAL_KINDS: [Kind; 5] = [
     ("", "v1", "PersistentVolumeClaim"),
+    ("", "v1", "ResourceQuota"),
+    ("security.istio.io", "v1", "PeerAuthentication"),
     ("keda.sh", "v1alpha1", KEDA),
     ("argoproj.io", "v1alpha1", "Rollout"),
 ];

@@ -1,8 +1,9 @@
 //! Finds the nodes and zones of a group's voters.
 
-use decree_crds::DecisionEngine;
+use decree_crds::{DecisionEngine, labels};
 use decree_operator::model::reasons::Group;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
 use crate::client::cluster::Cluster;
@@ -13,20 +14,32 @@ use crate::manifest::{GROUP, Object};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// `objects` has the engine's group, and `pods` are the engine's.
+/// `objects` has the engine's group, and `agents` are the application's pods.
 pub(super) async fn check(
     cluster: &Cluster,
     engine: &DecisionEngine,
     objects: &[Object],
-    pods: &[&Pod],
+    agents: &[&Pod],
 ) -> Vec<Finding> {
     let Some(reference) = &engine.spec.consensus_group else { return Vec::new() };
     let group = objects.iter().find(|object| object.kind() == GROUP && object.name() == reference.name);
     let Some(group) = group else { return Vec::new() };
+    let are_dedicated = group.value["status"]["dedicatedVoters"] == true;
+    let mut dedicated = Vec::new();
+    if are_dedicated {
+        let selector = ListParams::default().labels(&format!("{}={}", labels::VOTER, engine.name_any()));
+        let api = cluster.api::<Pod>(&engine.namespace().unwrap_or_default());
+        match cluster.call(api.list(&selector)).await {
+            Ok(found) => dedicated = found.items,
+            Err(error) => return vec![Finding::unchecked("the voters' nodes", &[Group::DataAtRisk], &error)],
+        }
+    }
+    // Both kinds vote while a group moves to dedicated voters.
+    let pods: Vec<&Pod> = agents.iter().copied().chain(&dedicated).collect();
     let api = Api::<Node>::all(cluster.client.clone());
     let mut voters = Vec::new();
     let mut unchecked = None;
-    for node in nodes(group, pods) {
+    for node in nodes(group, &pods) {
         let mut zone = None;
         if let Some(name) = &node
             && unchecked.is_none()
@@ -40,7 +53,7 @@ pub(super) async fn check(
         }
         voters.push(Placement { node, zone });
     }
-    placement::check(&voters).into_iter().chain(unchecked).collect()
+    placement::check(&voters, are_dedicated).into_iter().chain(unchecked).collect()
 }
 
 /// The node of each voter, or `None` if its pod is missing or not scheduled.
