@@ -94,8 +94,12 @@ async fn missing_secrets(
 /// The finding for a started group without pods, unless the operator knows that it cannot resume by itself.
 fn scaled_to_zero(group: &ConsensusGroup) -> Option<Finding> {
     let quorum = group_conditions(group).iter().find(|condition| condition.type_ == "Quorum")?;
+    let has_dedicated_voters = group.status.as_ref().is_some_and(|status| status.dedicated_voters);
     let outlook = match quorum.reason.as_str() {
         _ if recovery_offer(group).is_some() => return None,
+        _ if has_dedicated_voters && quorum.status == "True" => "Its dedicated voters keep the log.",
+        // They need no agents, so a missing quorum has another cause.
+        _ if has_dedicated_voters => return None,
         "NoLeader" => "The group resumes from its volumes.",
         "QuorumLost" => {
             "The group resumes from its bucket or its decisions topic if the first new pod finds the whole log there."
@@ -311,10 +315,14 @@ mod tests {
     }
 
     fn diagnosed_with_offer(conditions: &[Value], offer: &Value, is_blocked: bool) -> Vec<String> {
-        let engine = DecisionEngine::new("tally", from_value(json!({"agents": []})).unwrap());
-        let mut group = ConsensusGroup::new("tally", Default::default());
         let status =
             json!({"conditions": conditions, "genesis": {"incarnation": "one"}, "recoveryOffer": offer});
+        diagnosed_with_status(status, is_blocked)
+    }
+
+    fn diagnosed_with_status(status: Value, is_blocked: bool) -> Vec<String> {
+        let engine = DecisionEngine::new("tally", from_value(json!({"agents": []})).unwrap());
+        let mut group = ConsensusGroup::new("tally", Default::default());
         group.status = from_value(status).unwrap();
         let subject = Subject { namespace: "shop".into(), name: "tally".into() };
         let findings = subject.diagnose(&engine, Some(&group), &[], is_blocked);
@@ -342,6 +350,16 @@ mod tests {
             diagnosed_with_offer(&lost("Approve a recovery."), &offer, false)[0],
             "Failure QuorumLost"
         );
+    }
+
+    #[test]
+    fn dedicated_voters_need_a_quorum_even_without_agents() {
+        let with_quorum = |status: &str, reason: &str| {
+            let conditions = [condition("Quorum", status, reason, "")];
+            diagnosed_with_status(json!({"conditions": conditions, "dedicatedVoters": true}), false)
+        };
+        assert_eq!(with_quorum("True", "Quorum"), ["Warning ScaledToZero"]);
+        assert_eq!(with_quorum("False", "NoLeader"), ["Failure NoLeader", "Warning NoAgents"]);
     }
 
     #[test]

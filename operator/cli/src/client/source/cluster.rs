@@ -33,7 +33,7 @@ pub(super) async fn engine(cluster: &Rc<Cluster>, name: &EngineName) -> Result<E
     let object = Box::pin(cluster.engine_in(&name.namespace, &name.name)).await?;
     let (pods, group) =
         tokio::join!(Box::pin(agents::list(cluster, &object)), Box::pin(cluster.group(&object)));
-    // The group only adds findings, so the user needs no permission to read it.
+    // The group only adds findings and the leader, so the user needs no permission to read it.
     let pods = pods?;
     let mut diagnosis =
         health::engine::diagnosis(&object, group.as_ref().ok().and_then(Option::as_ref), &pods);
@@ -58,6 +58,7 @@ pub(super) async fn engine(cluster: &Rc<Cluster>, name: &EngineName) -> Result<E
             .filter_map(|agent| snapshot(&agent.class, &object, &agents))
             .collect(),
         agents,
+        leader: group.ok().flatten().and_then(|group| group.status?.leader),
         subscriptions: status.subscriptions,
         read_only: message(engine_conditions(&object), reason::READ_ONLY).is_some(),
         conditions: shown_conditions(&object),

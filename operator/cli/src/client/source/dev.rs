@@ -102,6 +102,7 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
         digests,
         snapshots: classes.iter().filter_map(|class| Snapshot::newest(class, &agents)).collect(),
         agents,
+        leader: None,
         subscriptions: progress,
         read_only: false,
         conditions,

@@ -26,6 +26,8 @@ pub(crate) struct Engine {
     pub(crate) backend: &'static str,
     pub(crate) digests: Digests,
     pub(crate) agents: Vec<Agent>,
+    /// The leader's pod according to the group's status. It may be a dedicated voter, which is no agent.
+    pub(crate) leader: Option<String>,
     pub(crate) snapshots: Vec<Snapshot>,
     pub(crate) subscriptions: Vec<SubscriptionStatus>,
     pub(crate) read_only: bool,
@@ -64,6 +66,7 @@ impl Engine {
             backend: "Export",
             digests: Digests::Unknown,
             agents: Vec::new(),
+            leader: None,
             snapshots: Vec::new(),
             subscriptions: Vec::new(),
             read_only: export.summary().read_only,

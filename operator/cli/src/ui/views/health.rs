@@ -34,7 +34,9 @@ pub(super) fn badges(engine: &Engine) -> Markup {
 /// The items of a `dl`.
 pub(super) fn facts(engine: &Engine) -> Markup {
     let ready = engine.agents.iter().filter(|agent| agent.ready).count();
-    let leader = engine.agents.iter().find(|agent| agent.status.iter().any(|status| status.is_leader()));
+    // An agent's own report is newer than the group's status.
+    let leading = engine.agents.iter().find(|agent| agent.status.iter().any(|status| status.is_leader()));
+    let leader = leading.map(|agent| &agent.name).or(engine.leader.as_ref());
     let backlog: i64 = engine.subscriptions.iter().map(|subscription| subscription.backlog).sum();
     html! {
         @if let Some(export) = engine.export.as_ref().map(|export| export.summary()) {
@@ -46,7 +48,7 @@ pub(super) fn facts(engine: &Engine) -> Markup {
         } @else {
             (fact("Agents ready", format!("{ready} of {}", engine.agents.len())))
             (fact("Backend", engine.backend))
-            @if let Some(leader) = leader { (fact("Leader", &leader.name)) }
+            @if let Some(leader) = leader { (fact("Leader", leader)) }
             @if !engine.subscriptions.is_empty() { (fact("Unsent events", backlog)) }
         }
     }
