@@ -40,7 +40,9 @@ fn ensure_built_images_run(namespace: &Namespace) -> Result<()> {
     let operator = &deployment["spec"]["template"]["spec"]["containers"][0];
     ensure!(operator["image"] == format!("{REGISTRY}/operator:{TAG}"), "{operator}");
     for pod in namespace.list_json("pods", "")? {
-        let mut containers = pod["spec"]["initContainers"].as_array().into_iter().flatten();
+        // A dedicated voter has no application, so its sidecar is an ordinary container.
+        let lists = ["initContainers", "containers"].map(|list| pod["spec"][list].as_array());
+        let mut containers = lists.into_iter().flatten().flatten();
         let sidecar = containers.find(|container| container["name"] == decree_wire::pod::CONTAINER);
         let sidecar = sidecar.context("find the sidecar")?;
         ensure!(sidecar["image"] == format!("{REGISTRY}/sidecar:{TAG}"), "{sidecar}");

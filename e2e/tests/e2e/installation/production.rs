@@ -30,6 +30,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: opa}
 spec:
+  replicas: 3
   selector: {matchLabels: {app: opa}}
   template:
     metadata: {labels: {app: opa}}
@@ -64,7 +65,6 @@ fn a_plain_deployment_becomes_a_production_engine() -> Result<()> {
             let cli = Cli::new(namespace)?;
             std::fs::write(cli.file("opa.yaml"), MANIFESTS.replace("IMAGE", &cluster.image("opa")))?;
             cli.script(DEPLOY)?;
-            namespace.make_volumes_writable(3)?;
             let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
             namespace.wait("the production checks to pass", TIMEOUT, || cli.script(CHECK).map(Some))?;
             namespace.get_json("networkpolicy", "decree-opa.app")?;

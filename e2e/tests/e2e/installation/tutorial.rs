@@ -8,7 +8,6 @@ use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::fixtures::cli::Run;
 use decree_e2e::fixtures::tutorial::{self, Step, Terminal};
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster, install};
 
 use super::INSTALLATION;
@@ -80,13 +79,7 @@ impl<'a> Reader<'a> {
         if let Some((_, rest)) = script.split_once("podman push $REGISTRY/approvals:") {
             self.load_image(rest.lines().next().unwrap_or_default())?;
         }
-        if script.contains("kubectl create namespace") {
-            std::thread::scope(|scope| {
-                let volumes = scope.spawn(|| namespace.make_volumes_writable(PODS));
-                let run = self.run(script)?;
-                join(volumes)?.map(|()| run)
-            })
-        } else if script.contains("helm upgrade ") {
+        if script.contains("helm upgrade ") {
             // Unlike a reader's cluster, this one has an operator, whose old pods would inject their own sidecar image.
             let run = self.run(script)?;
             install::wait_for_rollout(namespace.cluster()).map(|()| run)

@@ -32,9 +32,19 @@ spec: {podSelector: {matchLabels: {app: probe}}, policyTypes: [Egress], egress: 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn writes_and_a_handover_succeed_in_a_namespace_that_denies_everything() -> Result<()> {
+    hand_over_where_everything_is_denied(Workload::Init)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn dedicated_voters_work_in_a_namespace_that_denies_everything() -> Result<()> {
+    hand_over_where_everything_is_denied(Workload::InitDeployment)
+}
+
+fn hand_over_where_everything_is_denied(workload: Workload) -> Result<()> {
     TestCluster::of_test()?.with_network_policies(|| {
         let deny_all = |namespace: &Namespace, _: &mut Value| namespace.apply(DENY_ALL).map(drop);
-        run_changed(Workload::Init, Backend::Raft, Retries::Forbidden, deny_all, |release| {
+        run_changed(workload, Backend::Raft, Retries::Forbidden, deny_all, |release| {
             ensure_only_sidecars_are_reachable(release)?;
             release.deploy(NEW_LIMIT, &[])?;
             release.wait_activation(NEW_LIMIT)
@@ -47,7 +57,7 @@ fn writes_and_a_handover_succeed_in_a_namespace_that_denies_everything() -> Resu
 fn isolate_closes_the_applications_port() -> Result<()> {
     TestCluster::of_test()?.with_network_policies(|| {
         run_changed(
-            Workload::Init,
+            Workload::InitDeployment,
             Backend::Raft,
             Retries::Forbidden,
             |_, _| Ok(()),

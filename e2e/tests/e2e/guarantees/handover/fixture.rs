@@ -35,10 +35,12 @@ pub(crate) enum Workload {
     Recreate,
     /// Is `OrderedReady`, and has the snapshot source `volume`.
     StatefulSet,
-    /// What `decree init` makes of the Deployment.
+    /// What `decree init` makes of a StatefulSet. Its pods vote.
     Init,
     /// The same for a class with `apply`.
     InitWithApply,
+    /// What `decree init` makes of the Deployment. It has dedicated voters.
+    InitDeployment,
 }
 
 pub(crate) struct Release<'a> {
@@ -83,7 +85,8 @@ pub(crate) fn run_changed(
                 release.wait_decisions()
             })?;
             let most = timeline.most_terminating();
-            ensure!(most <= 1 || !workload.is_from_init(), "{most} voters were deleted at once");
+            let has_voting_pods = matches!(workload, Workload::Init | Workload::InitWithApply);
+            ensure!(most <= 1 || !has_voting_pods, "{most} voters were deleted at once");
             release.ensure_limits()?;
             release.ensure_state()?;
             for agent in release.wait_rolled_out()? {
@@ -98,19 +101,26 @@ pub(crate) fn run_changed(
 
 impl Workload {
     fn is_from_init(self) -> bool {
-        matches!(self, Self::Init | Self::InitWithApply)
+        matches!(self, Self::Init | Self::InitWithApply | Self::InitDeployment)
+    }
+
+    fn kind(self) -> &'static str {
+        match self {
+            Self::Deployment | Self::Recreate | Self::InitDeployment => "Deployment",
+            Self::StatefulSet | Self::Init | Self::InitWithApply => "StatefulSet",
+        }
     }
 
     pub(super) fn manifest(self, limit: u64, flags: &[&str]) -> Value {
         let mut manifest = manifests::approvers(ENGINE, PODS, limit, flags);
         match self {
-            Self::Deployment | Self::Init | Self::InitWithApply => {}
+            Self::Deployment | Self::Init | Self::InitWithApply | Self::InitDeployment => {}
             Self::Recreate => manifest["spec"]["strategy"] = json!({"type": "Recreate"}),
-            Self::StatefulSet => {
-                manifest = manifests::with_state_volume(manifest, &["--state", "/state"]);
-                manifest["kind"] = json!("StatefulSet");
-                manifest["spec"]["serviceName"] = json!(ENGINE);
-            }
+            Self::StatefulSet => manifest = manifests::with_state_volume(manifest, &["--state", "/state"]),
+        }
+        if self.kind() == "StatefulSet" {
+            manifest["kind"] = json!("StatefulSet");
+            manifest["spec"]["serviceName"] = json!(ENGINE);
         }
         manifest
     }
@@ -142,7 +152,7 @@ impl Release<'_> {
         self.namespace.wait("the Service", TIMEOUT, || service.get_json("/health").map(Some)).map(drop)
     }
 
-    /// Applies what `decree init` writes for the engine, its Deployment and the namespace's NetworkPolicies.
+    /// Applies what `decree init` writes for the engine, its workload and the namespace's NetworkPolicies.
     fn init(&self, mut engine: Value) -> Result<()> {
         engine["metadata"] = json!({"name": ENGINE});
         let class = &mut engine["spec"]["agents"][0];
@@ -166,15 +176,14 @@ impl Release<'_> {
         let documents: Vec<String> = objects.iter().map(Value::to_string).collect();
         let cli = Cli::new(self.namespace)?;
         std::fs::write(cli.file("payments.yaml"), documents.join("\n---\n"))?;
-        cli.script("decree init -n shop -f payments.yaml\nkubectl apply -k decree")?;
-        self.namespace.make_volumes_writable(PODS)
+        cli.script("decree init -n shop -f payments.yaml\nkubectl apply -k decree").map(drop)
     }
 
     fn target(&self) -> Result<Target> {
         let base = format!("http://{}", self.namespace.service_address(ENGINE)?);
         let mut target = Target { base, path: "/payments", token: None, wait: DEFAULT_WAIT };
         match self.workload {
-            Workload::Init => {
+            Workload::Init | Workload::InitDeployment => {
                 let audience = format!("--audience={ENGINE}.{}", self.namespace.name());
                 let token =
                     self.namespace.kubectl(&["create", "token", &format!("{ENGINE}-writer"), &audience])?;
@@ -196,7 +205,9 @@ impl Release<'_> {
         let arguments = manifest.pointer(path).context("find the arguments")?;
         self.timeline.record("test", &format!("deploy {arguments}"));
         let patch = json!([{"op": "replace", "path": path, "value": arguments}]).to_string();
-        self.namespace.kubectl(&["patch", "statefulset", ENGINE, "--type=json", "-p", &patch]).map(drop)
+        self.namespace
+            .kubectl(&["patch", self.workload.kind(), ENGINE, "--type=json", "-p", &patch])
+            .map(drop)
     }
 
     pub(super) fn apply(&self, workload: &Value) -> Result<()> {
@@ -207,11 +218,7 @@ impl Release<'_> {
 
     pub(super) fn undo(&self) -> Result<()> {
         self.timeline.record("test", "undo");
-        let kind = match self.workload {
-            Workload::Deployment | Workload::Recreate => "deployment",
-            Workload::StatefulSet | Workload::Init | Workload::InitWithApply => "statefulset",
-        };
-        self.namespace.kubectl(&["rollout", "undo", kind, ENGINE]).map(drop)
+        self.namespace.kubectl(&["rollout", "undo", self.workload.kind(), ENGINE]).map(drop)
     }
 
     /// Waits for more decisions than can have been in flight.
