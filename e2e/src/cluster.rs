@@ -1,8 +1,7 @@
 //! [`TestCluster`]: a test cluster's name, paths and addresses, and access to its network.
 
-use std::fs::{self, File, Permissions};
+use std::fs::File;
 use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
@@ -162,16 +161,6 @@ impl TestCluster {
     /// Directory with one subdirectory per persistent volume.
     pub(crate) fn volumes(&self) -> PathBuf {
         self.dir().join("volumes")
-    }
-
-    /// Makes a bound volume world-writable. This stands in for `fsGroup`, which does not apply to hostPath
-    /// volumes.
-    pub(crate) fn make_volume_writable(&self, name: &str) -> Result<()> {
-        let volume = self.kubectl_json(&["get", "persistentvolume", name])?;
-        let path = volume["spec"]["hostPath"]["path"].as_str().context("find the volume's folder")?;
-        let directory = self.volumes().join(Path::new(path).file_name().context("find the folder's name")?);
-        fs::set_permissions(&directory, Permissions::from_mode(0o777))
-            .with_context(|| format!("open {}", directory.display()))
     }
 
     /// Path of the administrator's kubeconfig.

@@ -17,6 +17,20 @@ use crate::cluster::{
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Bash script that makes each new directory in `$1` world-writable. It waits by reading a pipe that stays empty, because
+/// `sleep` would start five processes a second.
+const OPEN_VOLUMES: &str = r#"
+shopt -s nullglob
+declare -A opened
+exec 3<> <(:)
+while true; do
+  for volume in "$1"/*/; do
+    [[ ${opened[$volume]} ]] || { chmod 0777 "$volume" && opened[$volume]=yes; }
+  done
+  read -r -t 0.2 -u 3
+done
+"#;
+
 /// Creates the cluster's certificates and keys.
 pub(crate) fn create_credentials(cluster: &TestCluster) -> Result<()> {
     let authority = CertificateAuthority::create(cluster, "pki")?;
@@ -54,10 +68,11 @@ pub(crate) fn start_api_server(cluster: &TestCluster) -> Result<()> {
     })
 }
 
-/// Starts the controller manager and the scheduler.
+/// Starts the controller manager, the scheduler, and the process that makes new volumes writable.
 pub(crate) fn start_controllers(cluster: &TestCluster) -> Result<()> {
     controller_manager(cluster)?.start(cluster)?;
     scheduler(cluster).start(cluster)?;
+    volume_permissions(cluster).start(cluster)?;
     Ok(())
 }
 
@@ -120,13 +135,13 @@ fn api_server(cluster: &TestCluster) -> Program {
 }
 
 /// The hostPath provisioner uses a fixed directory, so it gets a mount namespace with this cluster's volumes
-/// mounted there. It sets no owner, so `umask 0` makes the volumes world-writable.
+/// mounted there.
 fn controller_manager(cluster: &TestCluster) -> Result<Program> {
     let name = "kube-controller-manager";
     let volumes = volumes(cluster)?;
     Ok(Program::new(name, "switch", "unshare")
         .args(["--mount", "--propagation", "slave", "sh", "-ec"])
-        .arg(format!("{volumes}; umask 0; exec \"$@\""))
+        .arg(format!("{volumes}; exec \"$@\""))
         .arg(name)
         .arg(programs(cluster).join(name).display().to_string())
         .arg(format!("--kubeconfig={}", pki(cluster, "kube-controller-manager.kubeconfig")))
@@ -147,6 +162,14 @@ pub(crate) fn volumes(cluster: &TestCluster) -> Result<String> {
         fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
     }
     Ok(format!("mount --bind {} {fixed}", source.display()))
+}
+
+/// Stands in for `fsGroup`, which does not apply to hostPath volumes. The provisioner creates them for root, with mode 0750.
+fn volume_permissions(cluster: &TestCluster) -> Program {
+    let name = "volume-permissions";
+    Program::new(name, "switch", "bash")
+        .args(["-c", OPEN_VOLUMES, name])
+        .arg(cluster.volumes().display().to_string())
 }
 
 fn scheduler(cluster: &TestCluster) -> Program {

@@ -201,7 +201,6 @@ fn with_persistent_volumes_a_restart_removes_no_voter_and_one_lost_disk_is_toler
             println!("lost: {claim}");
             namespace.kubectl(&["delete", "persistentvolumeclaim", &claim])?;
             scale(namespace, VOTERS)?;
-            namespace.make_volumes_writable(VOTERS)?;
             progress.wait(20)?;
             wait_healthy(namespace, VOTERS, &BTreeSet::new())
         })?);
@@ -224,7 +223,6 @@ fn start_persistent(namespace: &Namespace) -> Result<Client> {
     engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
     namespace.apply(&engine.to_string())?;
     namespace.apply(&manifests::persistent_counters(ENGINE, VOTERS, VOLUME).to_string())?;
-    namespace.make_volumes_writable(VOTERS)?;
     namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
     wait_healthy(namespace, VOTERS, &BTreeSet::new())?;
     namespace.service_client(ENGINE)

@@ -108,7 +108,6 @@ fn install(namespace: &Namespace) -> Result<()> {
         "decree init -n shop -f ledger.yaml --replicate 'POST /' --handover --start-empty
          kubectl apply -k decree",
     )?;
-    namespace.make_volumes_writable(2 * PODS)?;
     namespace.wait_group(ENGINE, PODS, PODS, TIMEOUT)
 }
 

@@ -46,7 +46,6 @@ fn follow(namespace: &Namespace) -> Result<()> {
     let mut run = |script: &str, model_pods: usize| {
         let result = terminal.run(cluster.command_inside("sh"), script)?;
         ensure!(result.code == Some(0), "{result:?}");
-        namespace.make_volumes_writable(RULES_PODS + model_pods)?;
         namespace.wait_agents(ENGINE, RULES_PODS + model_pods, TIMEOUT)?;
         Ok(result.stdout)
     };

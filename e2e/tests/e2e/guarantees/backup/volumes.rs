@@ -28,7 +28,6 @@ fn a_group_moves_to_persistent_volumes_under_load_and_then_survives_losing_all_p
             set["spec"]["selector"]["matchLabels"]["app"] = json!("persistent");
             set["spec"]["template"]["metadata"]["labels"]["app"] = json!("persistent");
             namespace.apply(&set.to_string())?;
-            namespace.make_volumes_writable(VOTERS)?;
             follow("Remove the old pods")?;
             namespace.wait_group(ENGINE, VOTERS, VOTERS, GROUP_TIMEOUT)?;
             progress.wait(20)?;

@@ -33,7 +33,6 @@ pub(super) fn install(namespace: &Namespace, backend: Backend, mebibytes: u64, s
         fs::write(&path, on_kafka(&fs::read_to_string(&path)?, &namespace.cluster().kafka_bootstrap())?)?;
     }
     cli.script("kubectl apply -k decree")?;
-    namespace.make_volumes_writable(2 * PODS)?;
     wait_ready(namespace, backend)
 }
 

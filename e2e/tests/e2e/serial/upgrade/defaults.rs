@@ -96,7 +96,6 @@ fn start(namespace: &Namespace) -> Result<Shop> {
         "'{}' init -n shop -f opa.yaml --replicate 'PUT,POST /v1/data/orders'\nkubectl apply -k decree",
         released.display()
     ))?;
-    namespace.make_volumes_writable(3)?;
     namespace.wait_group(ENGINE, 3, 3, TIMEOUT)?;
     wait_upgraded(namespace, ENGINE, 0)?;
     let audience = format!("--audience={ENGINE}.{}", namespace.name());

@@ -140,7 +140,6 @@ impl Engine<'_> {
         self.namespace.apply_on(engine, Backend::Raft)?;
         let pods = manifests::persistent(manifests::approvers(RAFT, VOTERS, OLD_LIMIT, &[]), VOLUME);
         self.namespace.apply(&pods.to_string())?;
-        self.namespace.make_volumes_writable(VOTERS)?;
         self.namespace.wait_group(RAFT, VOTERS, VOTERS, TIMEOUT)
     }
 
