@@ -4,6 +4,8 @@ metadata:
   name: policy
 spec:
   voters: 3
+  # The application's pods vote, so that the demo can kill the leader among them. Omit this to keep the log on volumes.
+  storage: {ephemeral: true}
 ---
 apiVersion: decree.dev/v1alpha1
 kind: DecisionEngine

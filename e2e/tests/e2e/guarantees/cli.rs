@@ -38,9 +38,7 @@ fn a_group_is_inspected_and_mistakes_are_diagnosed() -> Result<()> {
             namespace.wait("a snapshot", TIMEOUT, || Ok(cli.json(&["snapshot", ENGINE])?.pop()))?;
         let status = cli.json(&["status", ENGINE])?.remove(0);
         ensure!(status["snapshots"][0]["position"] == snapshot["position"], "{status}");
-        let roles =
-            status["agents"].as_array().into_iter().flatten().filter(|agent| agent["role"] == "Leader");
-        ensure!(roles.count() == 1, "{status}");
+        ensure!(count_role(&status, "Learner") == AGENTS, "{status}");
         for (command, expected) in [("skip", "nothing to skip"), ("recover", "no loss to accept")] {
             let run = cli.run(&[command, ENGINE, "--yes"], "")?;
             ensure!(run.code == Some(1) && run.stderr.contains(expected), "{run:?}");
@@ -89,8 +87,10 @@ fn a_poison_command_on_kafka_is_diagnosed_and_skipped() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
     TestCluster::of_test()?.in_namespace("cli-recover", |namespace| {
-        let (cli, service) =
-            start(namespace, &manifests::grouped_counter_engine(namespace.cluster(), ENGINE))?;
+        let engine = manifests::grouped_counter_engine(namespace.cluster(), ENGINE);
+        let (cli, service) = start_with(namespace, &engine, &manifests::ephemeral_group(ENGINE, AGENTS))?;
+        let status = cli.json(&["status", ENGINE])?.remove(0);
+        ensure!(count_role(&status, "Leader") == 1, "{status}");
         namespace.kubectl(&["delete", "pod", "--all", "--grace-period=0", "--force", "--wait=false"])?;
         ensure!(cli.wait_failure("QuorumLost", TIMEOUT)?.contains(&format!("decree recover {ENGINE}")));
         // The message has another consequence while a new pod has started and not yet responded.
@@ -178,9 +178,14 @@ fn compare_stories(namespace: &Namespace, engine: &Value) -> Result<()> {
 }
 
 fn start<'a>(namespace: &'a Namespace, engine: &Value) -> Result<(Cli<'a>, Client)> {
+    start_with(namespace, engine, &manifests::group(ENGINE, AGENTS))
+}
+
+/// Applies `group` only if the engine is on Raft.
+fn start_with<'a>(namespace: &'a Namespace, engine: &Value, group: &Value) -> Result<(Cli<'a>, Client)> {
     let is_raft = engine["spec"]["consensusGroup"].is_object();
-    let group = is_raft.then(|| manifests::group(ENGINE, AGENTS));
-    for object in group.iter().chain([engine, &manifests::counters(ENGINE, AGENTS)]) {
+    let group = is_raft.then_some(group);
+    for object in group.into_iter().chain([engine, &manifests::counters(ENGINE, AGENTS)]) {
         namespace.apply(&object.to_string())?;
     }
     namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?;
@@ -190,6 +195,11 @@ fn start<'a>(namespace: &'a Namespace, engine: &Value) -> Result<(Cli<'a>, Clien
     let cli = Cli::new(namespace)?;
     cli.wait_healthy(TIMEOUT)?;
     Ok((cli, namespace.service_client(ENGINE)?))
+}
+
+/// The number of agents with this Raft role in the output of `status`.
+fn count_role(status: &Value, role: &str) -> usize {
+    status["agents"].as_array().into_iter().flatten().filter(|agent| agent["role"] == role).count()
 }
 
 /// Exercises `log` and `status`, once and continuously.

@@ -91,7 +91,8 @@ fn install(namespace: &Namespace, model: &str) -> Result<()> {
         "args": ["--ignored", "--nocapture", "--exact", "serial::memory_limit::application::child_application"],
         "env": [{"name": APPLICATION_VARIABLE, "value": "1"}],
     });
-    namespace.apply(&manifests::group(ENGINE, PODS).to_string())?;
+    // The leader must be among the sidecars that are watched.
+    namespace.apply(&manifests::ephemeral_group(ENGINE, PODS).to_string())?;
     namespace.apply(&engine.to_string())?;
     namespace.apply(&manifests::deployment(ENGINE, PODS, container).to_string())?;
     namespace.wait_group(ENGINE, PODS, PODS, TIMEOUT)

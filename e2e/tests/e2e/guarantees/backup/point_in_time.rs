@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
+use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests;
@@ -90,7 +91,8 @@ fn start(namespace: &Namespace) -> Result<Client> {
 
 /// Writes until no member has the entry at `position`. Returns the position of the last write.
 fn write_until_trimmed(namespace: &Namespace, service: &Client, position: u64) -> Result<u64> {
-    let agents = namespace.wait_agents(ORIGINAL, AGENTS, TIMEOUT)?;
+    namespace.wait_group(ORIGINAL, AGENTS, AGENTS, TIMEOUT)?;
+    let members = namespace.member_pods(ORIGINAL)?.iter().map(Agent::of_pod).collect::<Result<Vec<_>>>()?;
     let mut written = 0;
     namespace.wait(&format!("every member to purge position {position}"), TIMEOUT, || {
         let mut newest = position;
@@ -98,10 +100,10 @@ fn write_until_trimmed(namespace: &Namespace, service: &Client, position: u64) -
             written += 1;
             newest = write(service, &request("PUT", "later", &format!("later-{written}"), "1"))?;
         }
-        for agent in &agents {
+        for member in &members {
             // In a group's first incarnation, a position is a Raft index.
-            let first = agent.status()?["group"]["first"].take();
-            ensure!(first.as_u64() > Some(position), "the log of {} starts at {first}", agent.pod);
+            let first = member.status()?["group"]["first"].take();
+            ensure!(first.as_u64() > Some(position), "the log of {} starts at {first}", member.pod);
         }
         Ok(Some(newest))
     })

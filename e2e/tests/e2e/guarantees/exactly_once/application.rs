@@ -51,7 +51,7 @@ impl Application {
             Self::Opa => (manifests::opa_engine(cluster, engine), manifests::opa(engine, AGENTS)),
         };
         if self.uses_raft() {
-            namespace.apply(&manifests::group(engine, AGENTS).to_string())?;
+            namespace.apply(&manifests::ephemeral_group(engine, AGENTS).to_string())?;
             manifest = manifests::grouped(manifest);
         }
         if snapshots {

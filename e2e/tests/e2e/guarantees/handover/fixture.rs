@@ -31,7 +31,7 @@ const UNDO_WAIT: Duration = Duration::from_secs(120);
 pub(crate) enum Workload {
     /// Has rolling updates, and the snapshot source `http`.
     Deployment,
-    /// The same with the strategy `Recreate`.
+    /// The same with the strategy `Recreate`. On Raft its pods vote, so each release seals the log.
     Recreate,
     /// Is `OrderedReady`, and has the snapshot source `volume`.
     StatefulSet,
@@ -143,6 +143,9 @@ impl Release<'_> {
         }
         if self.workload.is_from_init() {
             self.init(engine)?;
+        } else if self.workload == Workload::Recreate {
+            self.namespace.apply_ephemeral_on(engine, self.backend)?;
+            self.deploy(OLD_LIMIT, &[])?;
         } else {
             self.namespace.apply_on(engine, self.backend)?;
             self.deploy(OLD_LIMIT, &[])?;

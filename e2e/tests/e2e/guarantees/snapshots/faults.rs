@@ -21,7 +21,7 @@ fn a_damaged_snapshot_and_an_s3_outage_lose_nothing_with_kafka() -> Result<()> {
 
 fn survives(namespace: &Namespace, backend: Backend) -> Result<()> {
     let bucket = namespace.start_s3()?;
-    let mut engine = Engine::start(namespace, Application::Counter, backend)?;
+    let mut engine = Engine::start_ephemeral(namespace, Application::Counter, backend)?;
     let kept = engine.write_snapshots(3)?;
     engine.wait_trimmed()?;
 

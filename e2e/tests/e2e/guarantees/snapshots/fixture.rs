@@ -93,6 +93,16 @@ impl<'a> Engine<'a> {
         Self::start_agents(namespace, application, backend)
     }
 
+    /// Like [`Self::start`], but on Raft the application's pods vote.
+    pub(super) fn start_ephemeral(
+        namespace: &'a Namespace,
+        application: Application,
+        backend: Backend,
+    ) -> Result<Self> {
+        namespace.apply_ephemeral_on(application.engine(namespace, backend)?, backend)?;
+        Self::start_agents(namespace, application, backend)
+    }
+
     /// Starts the agents of an engine that is already applied.
     pub(super) fn start_agents(
         namespace: &'a Namespace,
@@ -106,7 +116,7 @@ impl<'a> Engine<'a> {
         engine.agents().map(|_| engine)
     }
 
-    /// Waits until there are three ready agents, all of which vote on the Raft backend.
+    /// Waits until there are three ready agents, and on the Raft backend three voters.
     pub(super) fn agents(&self) -> Result<Vec<Agent>> {
         if self.backend == Backend::Raft {
             self.namespace.wait_group(ENGINE, 3, 3, TIMEOUT)?;
@@ -142,10 +152,12 @@ impl<'a> Engine<'a> {
         if self.backend == Backend::Kafka {
             return self.namespace.wait_event(ENGINE, "Deleted", TIMEOUT).map(drop);
         }
-        let agents = self.agents()?;
+        self.agents()?;
+        let members = self.namespace.member_pods(ENGINE)?;
+        let members = members.iter().map(Agent::of_pod).collect::<Result<Vec<_>>>()?;
         self.namespace.wait("a purged log on every member", TIMEOUT, || {
             let first = |agent: &Agent| Ok(agent.status()?["group"]["first"].as_u64());
-            Ok((agents.iter().map(first).collect::<Result<Vec<_>>>()?.into_iter().min().flatten() > Some(0))
+            Ok((members.iter().map(first).collect::<Result<Vec<_>>>()?.into_iter().min().flatten() > Some(0))
                 .then_some(()))
         })
     }

@@ -1,5 +1,5 @@
-//! A Raft group continues after losing every member: by itself after a graceful shutdown or with a decisions topic,
-//! and otherwise once an administrator accepts the loss.
+//! A Raft group whose pods vote continues after losing all of them: by itself after a graceful shutdown or with a
+//! decisions topic, and otherwise once an administrator accepts the loss.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn crash_all(namespace: &Namespace, engine: &Engine<'_>) -> Result<()> {
 fn scaling_to_zero_and_back_under_load_loses_nothing_acknowledged() -> Result<()> {
     TestCluster::of_test()?.in_namespace("scale-to-zero", |namespace| {
         namespace.start_s3()?;
-        let mut engine = Engine::start(namespace, Application::Counter, Backend::Raft)?;
+        let mut engine = Engine::start_ephemeral(namespace, Application::Counter, Backend::Raft)?;
         engine.write_snapshots(2)?;
         engine.wait_trimmed()?;
         let pace = Duration::from_millis(20);
@@ -73,7 +73,7 @@ fn scaling_to_zero_and_back_under_load_loses_nothing_acknowledged() -> Result<()
         // Nothing but the bucket remains.
         scale(namespace, 0)?;
         namespace.kubectl(&["delete", "decisionengine,consensusgroup", ENGINE])?;
-        let engine = Engine::start(namespace, Application::Counter, Backend::Raft)?;
+        let engine = Engine::start_ephemeral(namespace, Application::Counter, Backend::Raft)?;
         engine.repeat_first_command(&engine.agents()?[0])?;
         ensure!(engine.ensure_agreement()? == state, "the recreated group has a different state");
         Ok(())
@@ -85,7 +85,7 @@ fn scaling_to_zero_and_back_under_load_loses_nothing_acknowledged() -> Result<()
 fn a_crash_after_a_resume_needs_approval_because_the_seal_was_consumed() -> Result<()> {
     TestCluster::of_test()?.in_namespace("unclean-loss", |namespace| {
         let bucket = namespace.start_s3()?;
-        let mut engine = Engine::start(namespace, Application::Counter, Backend::Raft)?;
+        let mut engine = Engine::start_ephemeral(namespace, Application::Counter, Backend::Raft)?;
         engine.write(10)?;
         scale(namespace, 0)?;
         scale(namespace, 3)?;

@@ -96,7 +96,7 @@ impl Application {
         }
         // The disk-full fault uses a memory-backed disk, which counts toward the sidecar's limit.
         engine["spec"]["sidecar"] = json!({"resources": {"limits": {"memory": "512Mi"}}});
-        for manifest in [manifests::group(name, AGENTS), engine, pods] {
+        for manifest in [manifests::ephemeral_group(name, AGENTS), engine, pods] {
             namespace.apply(&manifest.to_string())?;
         }
         Ok(())

@@ -156,12 +156,21 @@ fn upgrade(namespace: &Namespace, shop: &Shop, stop: &AtomicBool) -> Result<()> 
     namespace.wait_rollout(&workload)?;
     wait_generator(namespace, DEFAULT_GENERATOR)?;
     println!("generator {DEFAULT_GENERATOR} after {} orders", shop.count());
+    wait_dedicated_voters(namespace)?;
     shop.wait_orders(namespace, stop)?;
 
     // A new pod fills its empty Redis from the commands of both generators.
     namespace.delete_pod(&wait_upgraded(namespace, ENGINE, 3)?[0].pod)?;
     wait_upgraded(namespace, ENGINE, 3)?;
     shop.wait_orders(namespace, stop)
+}
+
+/// Nothing pins the log, so the group moves to dedicated voters at the new level.
+fn wait_dedicated_voters(namespace: &Namespace) -> Result<()> {
+    namespace.wait("the move to dedicated voters", TIMEOUT, || {
+        ensure!(!namespace.voter_pods(ENGINE)?.is_empty(), "no dedicated voter exists");
+        namespace.ensure_group(ENGINE, 3, 3).map(Some)
+    })
 }
 
 fn wait_generator(namespace: &Namespace, generator: u32) -> Result<()> {
