@@ -10,6 +10,7 @@ use crate::application::{KILL, REJECT, response};
 use crate::cluster::Cluster;
 use crate::model::KEY_ATTRIBUTE;
 use crate::scenario::{CLASSES, Level, ROLLING};
+use crate::scheduler::Owner;
 use crate::world::World;
 use crate::{handovers, log, subscriptions};
 
@@ -136,5 +137,5 @@ pub(crate) fn await_response(cluster: &mut Cluster, index: usize, position: Posi
         };
         (!is_correct).then(|| format!("a client of {name} got {resolution:?} for position {position}"))
     };
-    cluster.scheduler.spawn(index, pod.span.clone(), Box::pin(client));
+    cluster.scheduler.spawn(Owner::Pod(index), pod.span.clone(), Box::pin(client));
 }

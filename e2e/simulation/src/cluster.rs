@@ -10,12 +10,11 @@ use decree_wire::rollout::Rollout;
 use crate::model::Revision;
 use crate::pod::Pod;
 use crate::scenario::{ClassId, ROLLING};
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Owner, Scheduler};
 use crate::world::Shared;
 
 pub(crate) struct Cluster {
     pub(crate) world: Shared,
-    /// A pod owns the tasks under its index.
     pub(crate) scheduler: Scheduler,
     pub(crate) pods: Vec<Pod>,
     /// The skips in the engine's Secret.
@@ -73,7 +72,7 @@ impl Cluster {
         if self.pods[index].application.in_flight.has_overlap() {
             self.world.lock().count("sidecar crashes during an overlap");
         }
-        self.scheduler.kill(index);
+        self.scheduler.kill(Owner::Pod(index));
         self.pods[index].sidecar = None;
     }
 
@@ -87,7 +86,7 @@ impl Cluster {
         tracing::info!(parent: &self.pods[index].span, "the pod is replaced");
         self.world.lock().count("pods replaced");
         self.record_deletion(index);
-        self.scheduler.kill(index);
+        self.scheduler.kill(Owner::Pod(index));
         let pod = &mut self.pods[index];
         if pod.is_terminating() {
             pod.sidecar = None;
@@ -115,14 +114,14 @@ impl Cluster {
     pub(crate) fn terminate_pod(&mut self, index: usize) {
         let pod = &mut self.pods[index];
         tracing::info!(parent: &pod.span, "the pod shuts down");
-        self.scheduler.spawn(index, pod.span.clone(), pod.terminate());
+        self.scheduler.spawn(Owner::Pod(index), pod.span.clone(), pod.terminate());
     }
 
     /// Changes the indices of the later pods.
     pub(crate) fn remove_pod(&mut self, index: usize) {
         tracing::info!(parent: &self.pods[index].span, "the pod is gone");
         self.record_deletion(index);
-        self.scheduler.remove(index);
+        self.scheduler.remove_pod(index);
         self.pods.remove(index);
     }
 
@@ -193,7 +192,7 @@ impl Cluster {
         }
         if starts_sidecar && pod.sidecar.is_none() {
             for task in pod.start_sidecar(&self.secret, &self.document, &self.rollout) {
-                self.scheduler.spawn(index, pod.span.clone(), task);
+                self.scheduler.spawn(Owner::Pod(index), pod.span.clone(), task);
             }
         }
     }

@@ -1,9 +1,9 @@
 //! A deterministic simulation of an engine with two classes.
 //!
-//! The replicas, their journals, the snapshot rounds, the handovers, the subscriptions and the operator's skip and trim
-//! planners are the real code. The log, the applications, the bucket, the events topic, the endpoints, Kubernetes and time
-//! are simulated. One seed decides the settings, the faults and the order of all tasks, so a run can be repeated
-//! exactly.
+//! The replicas, their journals, the snapshot rounds, the handovers, the subscriptions, a voter's purge bound and the
+//! operator's skip and trim planners are the real code. The log, the applications, the bucket, the events topic, the
+//! endpoints, Kubernetes and time are simulated. One seed decides the settings, the faults and the order of all tasks, so
+//! a run can be repeated exactly.
 //!
 //! For 30 simulated seconds, sidecars crash around their effects, and applications abort responses, restart or silently
 //! lose their state. A disputed pod loses its peers. Deliveries end in doubt, loads, state checks and an upstream fail,
@@ -36,6 +36,7 @@
 //! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes or stops. The application reacts to errors, leaves streams and exceeds time limits. | Every replica and replay gets the same lines and the same end, and applies a command with the same. No incomplete stream ends without an error. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
 //! | 2,600 to 2,603 | In place of the faults, turns of 150 seconds with keys | Each snapshot stops the keys only once, is stored, and reports its wait for the pacing. |
+//! | 2,700 to 3,199 | Three dedicated voters trim the log in place of the operator, and wait for no agent. They crash and learn of skips late, and sidecars stay down for up to 20 seconds. | All of the above, in the features that these seeds have |
 //! | The last 1,200 of every 4,800 | An old protocol level, which is raised under load in two thirds of them | All of the above |
 //!
 //! **If a seed fails, fix the product.** A check may exempt only what docs/guarantees.md states as a limit:
@@ -100,6 +101,7 @@ mod streams;
 mod subscriptions;
 mod turns;
 mod upstream;
+mod voters;
 mod window;
 mod workload;
 mod world;
@@ -108,7 +110,7 @@ pub use divergence::STATE_LOSSES;
 pub use handover_crashes::HANDOVER_CRASHES;
 pub use scenario::{
     COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS,
-    SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS,
+    SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS, VOTER_SEEDS,
 };
 pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;

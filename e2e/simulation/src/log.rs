@@ -73,6 +73,14 @@ fn commit(world: &mut World, entry: &NewEntry, sent: Duration) -> Position {
     position
 }
 
+/// Records that the entries before `start` are deleted, and checks that no unsent event was among them.
+pub(crate) fn observe_trim(world: &mut World, start: Position) {
+    world.count("trims");
+    subscriptions::check_trim(world, start);
+    world.log_start = start;
+    world.has_lost_data = true;
+}
+
 /// One sidecar's connection to the log.
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -116,6 +124,6 @@ impl Log for Connection {
     }
 
     async fn trim(&self, _: Position) -> Result<(), Error> {
-        Err(Error::Invalid("only the operator trims the log".into()))
+        Err(Error::Invalid("only the simulation trims the log".into()))
     }
 }

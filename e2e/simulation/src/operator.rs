@@ -1,5 +1,6 @@
 //! Runs the operator's planners, and plays a hasty administrator while the faults last.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use decree_operator::simulation::{Agent, LogState, Planner, Trim};
@@ -24,6 +25,8 @@ pub(crate) struct Operator {
     /// The value of the skip annotation.
     pub(crate) annotation: Option<Position>,
     is_skip_refused: bool,
+    /// The classes of which an agent has reported a snapshot.
+    classes_with_snapshot: BTreeSet<ClassId>,
 }
 
 fn append_settings(world: &mut World) -> Position {
@@ -40,7 +43,13 @@ impl Operator {
             class.extensions.awaits_origin = world.scenario.shares_first_start;
         }
         let settings = log::append(world, &NewEntry::Control(Control::Settings(first)));
-        Ok(Self { planner, settings, annotation: None, is_skip_refused: false })
+        Ok(Self {
+            planner,
+            settings,
+            annotation: None,
+            is_skip_refused: false,
+            classes_with_snapshot: BTreeSet::new(),
+        })
     }
 
     pub(crate) async fn tick(&mut self, cluster: &mut Cluster) {
@@ -81,19 +90,33 @@ impl Operator {
         }
     }
 
+    /// What the planner, which knows only the Kafka backend, is told about the log.
+    fn log_state(&mut self, cluster: &Cluster) -> LogState {
+        for pod in &cluster.pods {
+            if pod.heartbeat.as_ref().is_some_and(|(heartbeat, _)| heartbeat.snapshot.is_some()) {
+                self.classes_with_snapshot.insert(pod.class());
+            }
+        }
+        let world = cluster.world.lock();
+        let mut start = world.log_start.0;
+        // Voters do not announce a trim, so a group's operator assumes one as soon as every class has a snapshot.
+        if world.scenario.has_voters && self.classes_with_snapshot.len() == CLASSES.len() {
+            start = start.max(1);
+        }
+        // A Raft log keeps the last purged settings entry for the operator, which therefore never renews it.
+        LogState { incarnation: Scenario::incarnation(), start, settings: self.settings.0.max(start) }
+    }
+
     async fn reconcile(&mut self, cluster: &mut Cluster) {
         let now = simulation::now();
+        let state = self.log_state(cluster);
         let agents = cluster.pods.iter().map(|pod| Agent {
             name: pod.name().into(),
             class: CLASSES[pod.class()].into(),
             heartbeat: pod.heartbeat.as_ref().map(|(heartbeat, _)| heartbeat.clone()),
             live: pod.heartbeat.as_ref().is_some_and(|(_, sent)| now - *sent < SUSPECT_AFTER),
         });
-        let (start, log) = {
-            let world = cluster.world.lock();
-            (world.log_start.0, world.log.clone())
-        };
-        let state = LogState { incarnation: Scenario::incarnation(), start, settings: self.settings.0 };
+        let log = cluster.world.lock().log.clone();
         let plan = self.planner.reconcile(now, &state, &agents.collect::<Vec<_>>(), self.annotation);
         let trimmed = match plan.trim {
             Some(Trim::Delete(before)) => log.trim(Position(before)).await.ok().map(|()| Position(before)),
@@ -105,10 +128,7 @@ impl Operator {
         }
         if let Some(start) = trimmed {
             tracing::info!(%start, "the operator trimmed the log");
-            world.count("trims");
-            subscriptions::check_trim(&mut world, start);
-            world.log_start = start;
-            world.has_lost_data = true;
+            log::observe_trim(&mut world, start);
         }
         let is_refused = plan.alerts.iter().any(|reason| reason == "SkipRefused");
         if !std::mem::replace(&mut self.is_skip_refused, is_refused) && is_refused {

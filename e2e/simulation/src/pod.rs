@@ -52,13 +52,16 @@ pub(crate) struct Pod {
     directory: TempDir,
 }
 
+pub(crate) fn state_directory() -> TempDir {
+    let directory = if Path::new(TMPFS).is_dir() { tempfile::tempdir_in(TMPFS) } else { tempfile::tempdir() };
+    directory.expect("create a temporary directory")
+}
+
 impl Pod {
     /// A pod whose containers have not started.
     pub(crate) fn new(world: &Shared, class: ClassId, revision: Revision, number: usize) -> Self {
         let name = format!("{}-{number}", CLASSES[class]);
         let process = Arc::new(Process::new(world.clone()));
-        let directory =
-            if Path::new(TMPFS).is_dir() { tempfile::tempdir_in(TMPFS) } else { tempfile::tempdir() };
         Self {
             span: tracing::info_span!("pod", name, revision = revision.number),
             application: Arc::new(Application {
@@ -80,7 +83,7 @@ impl Pod {
             heartbeat: None,
             starts_at: Duration::ZERO,
             exits_at: None,
-            directory: directory.expect("create a temporary directory"),
+            directory: state_directory(),
         }
     }
 

@@ -17,7 +17,8 @@ use crate::liveness::{self, Probe};
 use crate::operator::Operator;
 use crate::pod::Pod;
 use crate::scenario::ROLLING;
-use crate::scheduler::Step;
+use crate::scheduler::{Owner, Step};
+use crate::voters::Voters;
 use crate::workload::Workload;
 use crate::world::{Report, World};
 use crate::{
@@ -38,6 +39,7 @@ const TICK_MS: std::ops::Range<u64> = 100..700;
 struct Run {
     cluster: Cluster,
     operator: Operator,
+    voters: Voters,
     administrator: Administrator,
     /// The administrator applies no remedy, even if there are no random faults.
     is_unattended: bool,
@@ -59,11 +61,13 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         resyncs::configure(&mut cluster);
     }
     let workload = Workload::new(&mut cluster);
+    let voters = Voters::new(&cluster.world);
     let factor = if cluster.world.lock().scenario.has_revisions(ROLLING) { ROLLOUT_TIME_FACTOR } else { 1 };
     let mut run = Run {
         cluster,
         workload,
         operator,
+        voters,
         administrator: Administrator::default(),
         is_unattended: false,
         faults: Faults::default(),
@@ -150,6 +154,7 @@ impl Run {
         resyncs::tick(&mut self.cluster, is_releasing);
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
+        self.voters.tick(&mut self.cluster).await;
         event_requests::tick(&self.cluster);
         if !self.faults.are_events_down {
             for (class, topic) in self.topics.iter_mut().enumerate() {
@@ -172,20 +177,40 @@ impl Run {
         {
             steps += 1;
             if steps > MAX_STEPS {
-                return Err(self.explain(format!("{} is in a busy loop", self.cluster.pods[owner].name())));
+                let name = match owner {
+                    Owner::Pod(index) => self.cluster.pods[index].name(),
+                    Owner::Voter(_) => "a voter",
+                };
+                return Err(self.explain(format!("{name} is in a busy loop")));
             }
             self.cluster.world.lock().fingerprint(&task.to_be_bytes());
-            if self.cluster.pods[owner].application.process.take_crash() {
-                self.cluster.kill_sidecar(owner);
-            } else if let Some(failure) = failure {
+            if !self.kill_if_crashed(owner)
+                && let Some(failure) = failure
+            {
                 self.cluster.world.lock().fail(&failure);
             }
-            invariants::check_replica(&self.cluster.pods[owner]);
+            if let Owner::Pod(index) = owner {
+                invariants::check_replica(&self.cluster.pods[index]);
+            }
             handover_crashes::inject(&mut self.cluster, &mut self.operator);
             sharing_crashes::inject(&mut self.cluster);
             self.verdict()?;
         }
         Ok(())
+    }
+
+    /// Returns whether the process has crashed at an effect in its last step.
+    fn kill_if_crashed(&mut self, owner: Owner) -> bool {
+        match owner {
+            Owner::Pod(index) if self.cluster.pods[index].application.process.take_crash() => {
+                self.cluster.kill_sidecar(index);
+            }
+            Owner::Voter(index) if self.voters.take_crash(index) => {
+                self.voters.kill(&mut self.cluster, index)
+            }
+            Owner::Pod(_) | Owner::Voter(_) => return false,
+        }
+        true
     }
 
     /// Amid the other faults, a restart ends most divergences before their resync does, and few meet a release.

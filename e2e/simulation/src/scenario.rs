@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use decree_sidecar::simulation::Configuration;
+use decree_sidecar::simulation::{Configuration, VoterConfiguration};
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::StateCheck;
 use decree_wire::document::batch::BatchLimits;
@@ -49,6 +49,9 @@ pub const LONG_TURN_SEEDS: Range<u64> = 2600..2604;
 /// The class that has the keys in those seeds, and the commands between its snapshots.
 pub(crate) const LONG_TURN_CLASS: ClassId = 0;
 pub(crate) const LONG_TURN_SNAPSHOT_EVERY: u64 = 100;
+/// The seeds in which dedicated voters trim the log. By the patterns above, each hundred has other features:
+/// subscriptions, all features, keys, resyncs, and none of these.
+pub const VOTER_SEEDS: Range<u64> = 2700..3200;
 /// Every seed from here on is like those in [`COMBINED_SEEDS`].
 pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
@@ -167,6 +170,8 @@ pub(crate) struct Scenario {
     pub(crate) fails_writes: bool,
     /// See [`crate::long_turns`].
     pub(crate) has_long_turns: bool,
+    /// See [`crate::voters`].
+    pub(crate) has_voters: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -219,6 +224,7 @@ impl Scenario {
             has_differing_calls: false,
             fails_writes: false,
             has_long_turns: false,
+            has_voters: false,
         }
     }
 
@@ -432,7 +438,7 @@ impl Scenario {
         });
         let mut spec = json!({
             "kafka": {"bootstrapServers": ["kafka:9092"]},
-            "snapshots": {"trimLog": true, "keep": self.keep, "s3": {"bucket": "bucket"}},
+            "snapshots": {"trimLog": !self.has_voters, "keep": self.keep, "s3": {"bucket": "bucket"}},
             "agents": agents.collect::<Vec<_>>(),
         });
         if self.has_subscriptions() {
@@ -466,13 +472,27 @@ impl Scenario {
                 .has_state_check
                 .then(|| StateCheck { path: "/state".into(), every_ms: 10_000 }),
             snapshots: Snapshots {
-                every_commands: self.snapshot_every,
-                keep: self.keep,
-                s3: Some(S3::default()),
                 sources: source.map(|source| (CLASSES[id].to_owned(), source)).into_iter().collect(),
-                ..Snapshots::default()
+                ..self.snapshots()
             },
             skips: skips.clone(),
+        }
+    }
+
+    pub(crate) fn voter_configuration(&self) -> VoterConfiguration {
+        VoterConfiguration {
+            engine: Self::engine(),
+            classes: CLASSES.map(String::from).into(),
+            snapshots: self.snapshots(),
+        }
+    }
+
+    fn snapshots(&self) -> Snapshots {
+        Snapshots {
+            every_commands: self.snapshot_every,
+            keep: self.keep,
+            s3: Some(S3::default()),
+            ..Snapshots::default()
         }
     }
 }

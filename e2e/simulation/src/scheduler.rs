@@ -14,6 +14,13 @@ use tracing::Span;
 /// A task that ends with `Some` has failed, for that reason.
 pub(crate) type Task = Pin<Box<dyn Future<Output = Option<String>>>>;
 
+/// The pod that a task runs in, by its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    Pod(usize),
+    Voter(usize),
+}
+
 /// The tasks that were woken. It is a set, because the order of wake-ups is not deterministic.
 #[derive(Default)]
 struct Ready {
@@ -37,7 +44,7 @@ impl Wake for TaskWaker {
 }
 
 struct Entry {
-    owner: usize,
+    owner: Owner,
     task: Task,
     waker: Waker,
     span: Span,
@@ -47,7 +54,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) task: u64,
-    pub(crate) owner: usize,
+    pub(crate) owner: Owner,
     pub(crate) failure: Option<String>,
 }
 
@@ -63,7 +70,7 @@ impl Scheduler {
         Self { rng, spawned: 0, tasks: BTreeMap::new(), ready: Arc::default() }
     }
 
-    pub(crate) fn spawn(&mut self, owner: usize, span: Span, task: Task) {
+    pub(crate) fn spawn(&mut self, owner: Owner, span: Span, task: Task) {
         self.spawned += 1;
         let waker = Waker::from(Arc::new(TaskWaker { id: self.spawned, ready: self.ready.clone() }));
         waker.wake_by_ref();
@@ -71,15 +78,19 @@ impl Scheduler {
     }
 
     /// Drops all tasks of `owner`.
-    pub(crate) fn kill(&mut self, owner: usize) {
+    pub(crate) fn kill(&mut self, owner: Owner) {
         self.tasks.retain(|_, entry| entry.owner != owner);
     }
 
-    /// Drops all tasks of `owner`, and renumbers the owners after it.
-    pub(crate) fn remove(&mut self, owner: usize) {
-        self.kill(owner);
-        for entry in self.tasks.values_mut().filter(|entry| entry.owner > owner) {
-            entry.owner -= 1;
+    /// Drops all tasks of the pod at `index`, and renumbers the pods after it.
+    pub(crate) fn remove_pod(&mut self, index: usize) {
+        self.kill(Owner::Pod(index));
+        for entry in self.tasks.values_mut() {
+            if let Owner::Pod(other) = &mut entry.owner
+                && *other > index
+            {
+                *other -= 1;
+            }
         }
     }
 

@@ -18,7 +18,7 @@ use crate::model::{Model, Revision};
 use crate::scenario::{
     COMBINED_SEEDS, ClassId, DIFFERING_CALL_SEEDS, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS,
     LONG_TURN_SEEDS, Level, OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS,
-    STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
+    STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario, VOTER_SEEDS,
 };
 use crate::shared_states::SharedStates;
 use crate::window::Window;
@@ -35,7 +35,8 @@ pub struct Report {
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, other: &Self) {
+    /// Adds what happened in other runs.
+    pub fn add(&mut self, other: &Self) {
         for (what, count) in &other.counts {
             *self.counts.entry(what).or_default() += count;
         }
@@ -249,6 +250,7 @@ impl World {
         if LONG_TURN_SEEDS.contains(&seed) {
             scenario.add_long_turns();
         }
+        scenario.has_voters = VOTER_SEEDS.contains(&seed);
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),

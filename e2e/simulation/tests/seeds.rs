@@ -5,7 +5,7 @@ use std::ops::Range;
 use decree_simulation::{
     COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LONG_TURN_SEEDS,
     OLD_LEVEL_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS,
-    run, run_all,
+    VOTER_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -155,6 +155,26 @@ fn seeds_with_origins_and_resyncs_survive_a_crash_at_every_step() {
 }
 
 #[test]
+fn seeds_with_dedicated_voters_rebuild_every_class_behind_their_trims() {
+    let mut report = Report::default();
+    for first in VOTER_SEEDS.step_by(100) {
+        report.add(&run_without_failure(first..first + 8));
+    }
+    assert_eq!(report.counts.get("trims"), report.counts.get("trims by a voter"), "the operator trimmed");
+    for (what, least) in [
+        ("trims by a voter", 20),
+        ("trims with a backlog", 1),
+        ("trims past a running application", 1),
+        ("restores behind a voter's trim", 20),
+        ("voter crashes", 20),
+        ("skips that a voter learns late", 1),
+        ("handovers between running pods", 1),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
 fn hashes_arrive_late_and_slow_checks_are_paced() {
     let report = run_without_failure(1200..1230);
     for (what, least) in [
@@ -256,9 +276,7 @@ fn check_first_seeds(seeds: u64) {
     let mut report = run_without_failure(0..seeds);
     // Few handovers are activated while the faults last. These further seeds aim a crash at the new application there.
     for seed in [1229, 1369] {
-        for (what, count) in run_without_failure(seed..seed + 1).counts {
-            *report.counts.entry(what).or_default() += count;
-        }
+        report.add(&run_without_failure(seed..seed + 1));
     }
     let expected = [
         "seeds passed",
@@ -320,6 +338,7 @@ fn a_seed_replays_exactly() {
         .chain(OLD_LEVEL_SEEDS.take(2))
         .chain(STREAM_SEEDS.take(2))
         .chain(FAILED_WRITE_SEEDS.take(1))
+        .chain(VOTER_SEEDS.take(2))
     {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
