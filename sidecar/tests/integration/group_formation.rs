@@ -29,18 +29,22 @@ use crate::support::s3::S3Server;
 use crate::wait::{until, until_some};
 
 /// The members and a client that acts as the operator.
-struct Formation {
-    members: Members,
-    operator: Operator,
+pub(crate) struct Formation {
+    pub(crate) members: Members,
+    pub(crate) operator: Operator,
 }
 
 impl Formation {
     fn new(count: usize) -> Self {
-        let mut members = Members::unformed(count);
+        Self::start(Members::unformed(count))
+    }
+
+    /// Starts the members, and waits until each responds to the operator.
+    pub(crate) fn start(mut members: Members) -> Self {
         let operator = Operator::new(&members.authority.sign_name("decree://c", When::Now));
         members.start();
         let formation = Self { members, operator };
-        for n in 0..count {
+        for n in 0..formation.members.all.len() {
             formation.member(n);
         }
         formation
@@ -77,16 +81,16 @@ impl Formation {
         group
     }
 
-    fn at(&self, n: usize) -> SocketAddr {
+    pub(crate) fn at(&self, n: usize) -> SocketAddr {
         self.members.all[n].peers()
     }
 
     /// Waits for member `n` to respond and returns its state.
-    fn member(&self, n: usize) -> Member {
+    pub(crate) fn member(&self, n: usize) -> Member {
         until_some("the member responds to the operator", || self.operator.member(self.at(n)))
     }
 
-    fn id(&self, n: usize) -> MemberId {
+    pub(crate) fn id(&self, n: usize) -> MemberId {
         self.member(n).id
     }
 
@@ -95,7 +99,7 @@ impl Formation {
         Place { pod, address: self.at(n).to_string(), zone: format!("node-{n}") }
     }
 
-    fn genesis(&self, first: usize, incarnation: &str) -> Genesis {
+    pub(crate) fn genesis(&self, first: usize, incarnation: &str) -> Genesis {
         Genesis {
             incarnation: Incarnation(incarnation.into()),
             base: Position(0),
@@ -105,7 +109,7 @@ impl Formation {
         }
     }
 
-    fn initialize(&self, n: usize, genesis: &Genesis) -> Response {
+    pub(crate) fn initialize(&self, n: usize, genesis: &Genesis) -> Response {
         let body = Initialize { genesis: genesis.clone(), place: self.place(n) };
         self.post_until_open(n, path::INITIALIZE, &body)
     }
@@ -123,7 +127,7 @@ impl Formation {
     }
 
     /// Waits for a leader in `among` whose membership is committed and not joint.
-    fn leader(&self, among: &[usize]) -> (usize, Member) {
+    pub(crate) fn leader(&self, among: &[usize]) -> (usize, Member) {
         until_some("there is a leader with a committed membership", || {
             let statuses = among.iter().filter_map(|n| Some((*n, self.operator.member(self.at(*n))?)));
             statuses.filter(|(_, member)| member.role == Role::Leader).find(|(n, member)| {
@@ -154,12 +158,18 @@ impl Formation {
         });
     }
 
-    /// Joins member `n`, adds it as a learner and promotes it to voter.
-    fn grow(&self, among: &[usize], n: usize, genesis: &Genesis, instead_of: Option<MemberId>) {
+    /// Joins member `n` and adds it as a learner.
+    pub(crate) fn add_learner(&self, among: &[usize], n: usize, genesis: &Genesis) {
         assert_eq!(self.join(n, genesis).0, 200);
         let id = self.id(n);
         let place = self.place(n);
         self.change(among, path::LEARNER, |expected| Learner { seen: expected, id, place: place.clone() });
+    }
+
+    /// Adds member `n` as a learner and promotes it to voter.
+    pub(crate) fn grow(&self, among: &[usize], n: usize, genesis: &Genesis, instead_of: Option<MemberId>) {
+        self.add_learner(among, n, genesis);
+        let id = self.id(n);
         // Once it is a voter it may become the leader.
         self.change(&[among, &[n]].concat(), path::PROMOTE, |expected| Promote {
             seen: expected,
@@ -169,7 +179,7 @@ impl Formation {
     }
 
     /// Commits the settings entry through the leader in `among`.
-    fn settings(&self, among: &[usize]) -> Position {
+    pub(crate) fn settings(&self, among: &[usize]) -> Position {
         until_some("the settings are committed", || {
             let leader = self.at(self.leader(among).0);
             let response = self.operator.post(leader, path::SETTINGS, &member::settings());

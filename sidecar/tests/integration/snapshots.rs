@@ -17,6 +17,7 @@ mod retention;
 mod store_app;
 mod streams;
 mod uploads;
+mod voters;
 mod withdrawal;
 
 use std::sync::atomic::Ordering::SeqCst;

@@ -31,14 +31,7 @@ impl Formation {
             group.grow(&all[..n], n, &genesis, None);
         }
         for n in voters..voters + learners {
-            assert_eq!(group.join(n, &genesis).0, 200);
-            let id = group.id(n);
-            let place = group.place(n);
-            group.change(&all, path::LEARNER, |expected| Learner {
-                seen: expected,
-                id,
-                place: place.clone(),
-            });
+            group.add_learner(&all, n, &genesis);
         }
         for n in 0..commands {
             group.members.all[n % voters].commit(&format!("id-{n}"), &n.to_string());

@@ -35,6 +35,8 @@ pub(crate) struct Member {
     pub(crate) application: Application,
     /// Extra environment variables for the sidecar process.
     pub(crate) environment: Vec<(&'static str, String)>,
+    /// Whether the sidecar runs as a dedicated voter, which ignores the application.
+    pub(crate) is_dedicated_voter: bool,
     child: Option<Child>,
 }
 
@@ -214,6 +216,7 @@ impl Member {
             ports: std::array::from_fn(|_| free_port()),
             application: Application::start(),
             environment: Vec::new(),
+            is_dedicated_voter: false,
             child: None,
         };
         for folder in ["document", "state", "run"] {
@@ -308,6 +311,9 @@ impl Member {
     pub(crate) fn start(&mut self) {
         let Peer { namespace, uid, .. } = peer(&self.pod);
         let mut command = process::sidecar();
+        if self.is_dedicated_voter {
+            command.arg(decree_wire::pod::VOTE);
+        }
         command
             .env("DECREE_POD", &self.pod)
             .env("DECREE_POD_UID", uid)
