@@ -8,6 +8,7 @@ mod commands;
 mod etcd;
 mod servers;
 mod sizes;
+mod voters;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -60,6 +61,9 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["applied", "round_trips"])]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=sizes::MAX_KILOBYTES))]
     sizes: Vec<u16>,
+    /// Compare pods that have dedicated voters with pods that vote instead, and measure an idle voter's memory
+    #[arg(long, conflicts_with_all = ["applied", "round_trips", "sizes"])]
+    voters: bool,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -97,6 +101,9 @@ async fn run(arguments: Arguments, builds: &[Build], parts: &Parts, progress: &P
         clients: arguments.clients,
         is_spread: arguments.spread,
     };
+    if arguments.voters {
+        return voters::compare(&rates, builds).await;
+    }
     let etcd = match arguments.etcd {
         Some(etcd) => etcd,
         None => {

@@ -18,6 +18,7 @@ use crate::operator::Operator;
 use crate::ports::free_address;
 use crate::receiver::{self, Busy};
 use crate::relay;
+use crate::rounds::MEMBERS;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,6 +29,8 @@ pub struct Group {
     directory: tempfile::TempDir,
     /// Listener addresses, leader first.
     endpoints: Vec<Endpoints>,
+    /// The number of dedicated voters, which are the first members.
+    dedicated: usize,
     busy: Busy,
 }
 
@@ -64,7 +67,7 @@ impl Group {
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
         let mut group =
-            Self::spawn(&vec![sidecar; count], round_trip, &CertificateAuthority::new()?, edit, |_| {})
+            Self::spawn(&vec![sidecar; count], 0, round_trip, &CertificateAuthority::new()?, edit, |_| {})
                 .await?;
         group.leader_first().await?;
         Ok(group)
@@ -75,11 +78,27 @@ impl Group {
         sidecars: &[&Path],
         edit: impl Fn(Value) -> Value,
     ) -> Result<(Self, Operator)> {
+        Self::start_managed(sidecars, 0, edit).await
+    }
+
+    /// Starts three dedicated voters, and `learners` members with an application.
+    pub async fn start_with_dedicated_voters(sidecar: &Path, learners: usize) -> Result<Self> {
+        let sidecars = vec![sidecar; MEMBERS + learners];
+        let (group, _) = Self::start_managed(&sidecars, MEMBERS, |config| config).await?;
+        Ok(group)
+    }
+
+    async fn start_managed(
+        sidecars: &[&Path],
+        dedicated: usize,
+        edit: impl Fn(Value) -> Value,
+    ) -> Result<(Self, Operator)> {
         let authority = CertificateAuthority::new()?;
         let settings = Cell::new(Value::Null);
         let remove_members =
             |config: &mut Value| settings.set(config["group"]["fixed"].take()["settings"].take());
-        let group = Self::spawn(sidecars, Duration::ZERO, &authority, edit, remove_members).await?;
+        let group =
+            Self::spawn(sidecars, dedicated, Duration::ZERO, &authority, edit, remove_members).await?;
         let peers = group.endpoints.iter().map(|endpoints| endpoints.peers).collect();
         let operator = Operator::new(&authority, peers)?;
         operator.form_group(&settings.take()).await?;
@@ -90,6 +109,7 @@ impl Group {
     /// `finish` is the last edit of each configuration. A sidecar expects a hook if the settings have one before that.
     async fn spawn(
         sidecars: &[&Path],
+        dedicated: usize,
         round_trip: Duration,
         authority: &CertificateAuthority,
         edit: impl Fn(Value) -> Value,
@@ -123,6 +143,9 @@ impl Group {
             finish(&mut config);
             install(&at, &config, authority, &peer(n))?;
             let mut command = Command::new(sidecar);
+            if n < dedicated {
+                command.arg(decree_wire::pod::VOTE);
+            }
             command
                 .env_clear()
                 .env("DECREE_POD", pod(n))
@@ -144,7 +167,7 @@ impl Group {
             command.stdout(std::io::stderr());
             children.push(command.spawn().with_context(|| format!("start {}", sidecar.display()))?);
         }
-        Ok(Self { children, directory, endpoints, busy })
+        Ok(Self { children, directory, endpoints, dedicated, busy })
     }
 
     /// Waits until all members are voters, then moves the leader to the front.
@@ -212,14 +235,14 @@ impl Group {
         self.directory.path().join(self.endpoints[0].number.to_string()).join("state")
     }
 
-    /// The local APIs, leader first.
+    /// The local APIs, leader first. A dedicated voter has none.
     pub fn apis(&self) -> Vec<SocketAddr> {
-        self.endpoints.iter().map(|endpoints| endpoints.api).collect()
+        self.endpoints[self.dedicated..].iter().map(|endpoints| endpoints.api).collect()
     }
 
-    /// The replicating proxies, leader first.
+    /// The replicating proxies, leader first. A dedicated voter has none.
     pub fn proxies(&self) -> Vec<SocketAddr> {
-        self.endpoints.iter().map(|endpoints| endpoints.replicate).collect()
+        self.endpoints[self.dedicated..].iter().map(|endpoints| endpoints.replicate).collect()
     }
 
     /// The leader's status.
