@@ -67,8 +67,8 @@ serviceMonitor:
   # Extra labels, to match your Prometheus serviceMonitorSelector.
   labels: {}
 
-# PodMonitors for the Prometheus Operator: one for the sidecars in watched namespaces and, unless serviceMonitor is enabled,
-# one for the operator. See docs/how-to/monitor.md.
+# PodMonitors for the Prometheus Operator: one each for the sidecars and the dedicated voters in watched namespaces and,
+# unless serviceMonitor is enabled, one for the operator. See docs/how-to/monitor.md.
 podMonitor:
   # Requires the PodMonitor CRD.
   enabled: false

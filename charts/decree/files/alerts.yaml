@@ -1,6 +1,7 @@
 # Prometheus alert rules for Decree. Load this file with `rule_files`, or set the Helm value prometheusRule.enabled.
 #
-# Sidecar targets must have the labels `namespace`, `pod` and job="decree-sidecar". See docs/how-to/monitor.md.
+# Targets must have the labels `namespace` and `pod`. The job is decree-sidecar for sidecars, and decree-voter for
+# dedicated voters. See docs/how-to/monitor.md.
 # `runbook` is a section of the manual, relative to the root of the repository.
 groups:
 # One alert for each of the three questions that must not wait. The lists of reasons are generated from
@@ -42,7 +43,7 @@ groups:
       summary: A result of engine {{ $labels.engine }} can be wrong ({{ $labels.reason }}).
       runbook: docs/troubleshooting.md#index
 
-  # A rollout keeps a group below its voters, so that counts only once no pod is new.
+  # If the application's pods vote, a rollout keeps a group below its voters, so that counts only once no pod is new.
   - alert: DecreeDataAtRisk
     expr: |-
       max by (engine, reason) (
@@ -53,6 +54,7 @@ groups:
         unless (
           decree_operator_reason{reason="BelowVoters"}
           and on (engine) (decree_replica_state unless decree_replica_state offset 15m)
+          unless on (engine) decree_raft_role{job="decree-voter", role=~"leader|follower"} == 1
         )
       )
     for: 10m
@@ -280,6 +282,16 @@ groups:
     annotations:
       summary: The group of engine {{ $labels.engine }} has no leader, so writes fail.
       runbook: docs/troubleshooting.md#noleader
+
+  # A voter whose pod is missing or pending has no target. DecreeDataAtRisk covers that.
+  - alert: DecreeVoterDown
+    expr: max by (namespace, pod) (up{job="decree-voter"}) == 0
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: Dedicated voter {{ $labels.namespace }}/{{ $labels.pod }} cannot be scraped.
+      runbook: docs/troubleshooting.md#belowvoters
 
   # A leader keeps its role when its followers disappear, so DecreeNoLeader stays quiet. The size of a group has no
   # metric. The most voters seen at once in the last hour stand in for it.

@@ -1,30 +1,34 @@
 {{- if (.Values.podMonitor).enabled }}
-# Scrapes the sidecars in every watched namespace.
+{{- /* Dedicated voters have their own job, because some alerts expect a replica in every sidecar. */}}
+{{- range $name, $label := dict "sidecar" "decree.dev/engine" "voter" "decree.dev/voter" }}
+---
+# Scrapes the {{ $name }}s in every watched namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ include "decree.name" . }}-sidecar
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "decree.name" $ }}-{{ $name }}
+  namespace: {{ $.Release.Namespace }}
   labels:
-    {{- include "decree.labelsWith" (list . .Values.podMonitor.labels) | nindent 4 }}
+    {{- include "decree.labelsWith" (list $ $.Values.podMonitor.labels) | nindent 4 }}
 spec:
   namespaceSelector:
-    {{- with .Values.watchNamespaces }}
+    {{- with $.Values.watchNamespaces }}
     matchNames: {{ toJson . }}
     {{- else }}
     any: true
     {{- end }}
   selector:
     matchExpressions:
-    - {key: decree.dev/engine, operator: Exists}
+    - {key: {{ $label }}, operator: Exists}
   podMetricsEndpoints:
   - port: decree-health
     path: /metrics
-    interval: {{ .Values.podMonitor.interval | default "30s" }}
+    interval: {{ $.Values.podMonitor.interval | default "30s" }}
     # The alert rules select `up` by this job name. Add no target label `engine` or `class`: Prometheus would rename
     # the sidecar's own labels to exported_engine and exported_class.
     relabelings:
-    - {action: replace, targetLabel: job, replacement: decree-sidecar}
+    - {action: replace, targetLabel: job, replacement: decree-{{ $name }}}
+{{- end }}
 {{- /* With both, every series of the operator would be counted twice. */}}
 {{- if not .Values.serviceMonitor.enabled }}
 ---

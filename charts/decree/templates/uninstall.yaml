@@ -1,5 +1,5 @@
-# Removes engine finalizers before the operator is uninstalled, so that they cannot block namespace deletion. Topics, Secrets
-# and running agents are kept. For installations from plain manifests, see docs/how-to/install.md.
+# Removes engine finalizers before the operator is uninstalled, so that they cannot block namespace deletion. Topics, Secrets,
+# running agents, dedicated voters and their claims are kept. For installations from plain manifests, see docs/how-to/install.md.
 # The Job uses the operator's ServiceAccount, which is deleted later. Some Argo CD releases hang on a ClusterRole hook.
 apiVersion: batch/v1
 kind: Job

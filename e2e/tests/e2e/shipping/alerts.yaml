@@ -545,3 +545,50 @@ tests:
       exp_annotations:
         summary: The next failure of engine shop/policy could lose something (BelowVoters).
         runbook: docs/troubleshooting.md#index
+
+- name: dedicated voters fire nothing while the workload runs or is scaled to zero, or while they restart in turn
+  interval: 1m
+  input_series:
+  - {series: 'decree_operator_engines{pod="decree-0"}', values: 1x60}
+  - {series: 'decree_operator_agents{pod="decree-0", engine="shop/policy"}', values: 1x29 0x30}
+  - {series: 'up{job="decree-sidecar", namespace="shop", pod="a"}', values: 1x29 stale}
+  - {series: 'decree_replica_state{job="decree-sidecar", namespace="shop", pod="a", engine="shop/policy", class="opa", state="running"}', values: 1x29 stale}
+  - {series: 'decree_raft_role{job="decree-sidecar", namespace="shop", pod="a", engine="shop/policy", class="opa", role="leader"}', values: 0x29 stale}
+  - {series: 'up{job="decree-voter", namespace="shop", pod="decree-raft-policy-0"}', values: 1x21 0 1x37}
+  - {series: 'up{job="decree-voter", namespace="shop", pod="decree-raft-policy-1"}', values: 1x19 0 1x39}
+  - {series: 'up{job="decree-voter", namespace="shop", pod="decree-raft-policy-2"}', values: 1x20 0 1x38}
+  - {series: 'decree_raft_role{job="decree-voter", namespace="shop", pod="decree-raft-policy-0", engine="shop/policy", role="leader"}', values: 1x21 stale 0x37}
+  - {series: 'decree_raft_role{job="decree-voter", namespace="shop", pod="decree-raft-policy-0", engine="shop/policy", role="follower"}', values: 0x21 stale 1x37}
+  - {series: 'decree_raft_role{job="decree-voter", namespace="shop", pod="decree-raft-policy-1", engine="shop/policy", role="leader"}', values: 0x19 stale 0 1x38}
+  - {series: 'decree_raft_role{job="decree-voter", namespace="shop", pod="decree-raft-policy-1", engine="shop/policy", role="follower"}', values: 1x19 stale 1 0x38}
+  - {series: 'decree_raft_role{job="decree-voter", namespace="shop", pod="decree-raft-policy-2", engine="shop/policy", role="follower"}', values: 1x20 stale 1x38}
+  - {series: 'decree_operator_reason{pod="decree-0", engine="shop/policy", group="DataAtRisk", ready="true", reason="BelowVoters"}', values: _x20 1x2 stale}
+  promql_expr_test:
+  - {expr: 'max_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 60m, exp_samples: []}
+
+- name: a dedicated voter that stays down fires, although an autoscaler keeps adding pods
+  interval: 1m
+  input_series:
+  - {series: 'up{job="decree-voter", namespace="shop", pod="decree-raft-policy-0"}', values: 1x30}
+  - {series: 'up{job="decree-voter", namespace="shop", pod="decree-raft-policy-1"}', values: 1 0x29}
+  - {series: 'decree_raft_role{job="decree-voter", namespace="shop", pod="decree-raft-policy-0", engine="shop/policy", role="leader"}', values: 1x30}
+  - {series: 'decree_operator_reason{pod="decree-0", engine="shop/policy", group="DataAtRisk", ready="true", reason="BelowVoters"}', values: _ 1x29}
+  - {series: 'decree_replica_state{job="decree-sidecar", namespace="shop", pod="a", engine="shop/policy", state="running"}', values: 1x30}
+  - {series: 'decree_replica_state{job="decree-sidecar", namespace="shop", pod="b", engine="shop/policy", state="running"}', values: _x10 1x20}
+  alert_rule_test:
+  - {alertname: DecreeVoterDown, eval_time: 3m, exp_alerts: []}
+  - alertname: DecreeVoterDown
+    eval_time: 8m
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, pod: decree-raft-policy-1}
+      exp_annotations:
+        summary: Dedicated voter shop/decree-raft-policy-1 cannot be scraped.
+        runbook: docs/troubleshooting.md#belowvoters
+  - {alertname: DecreeAgentDown, eval_time: 8m, exp_alerts: []}
+  - alertname: DecreeDataAtRisk
+    eval_time: 20m
+    exp_alerts:
+    - exp_labels: {severity: warning, engine: shop/policy, reason: BelowVoters}
+      exp_annotations:
+        summary: The next failure of engine shop/policy could lose something (BelowVoters).
+        runbook: docs/troubleshooting.md#index

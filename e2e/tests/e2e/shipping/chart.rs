@@ -15,7 +15,7 @@ fn monitoring_is_off_by_default_and_only_adds_objects() -> Result<()> {
     let (kept, added): (Vec<_>, Vec<_>) = all.iter().partition(|object| default.contains(object));
     assert_eq!(kept.len(), default.len());
     let added: Vec<&str> = added.iter().map(|object| text(&object["kind"])).collect();
-    assert_eq!(added, ["ConfigMap", "PodMonitor", "PodMonitor", "PrometheusRule"]);
+    assert_eq!(added, ["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]);
     // `helm upgrade --reuse-values` from an older release has none of these values.
     assert_eq!(render("podMonitor=null,prometheusRule=null,grafanaDashboard=null")?, default);
     Ok(())
@@ -52,7 +52,23 @@ fn the_pod_monitors_select_the_real_pods_and_ports() -> Result<()> {
     let both = render("podMonitor.enabled=true,serviceMonitor.enabled=true")?;
     let names: Vec<_> =
         of_kind(&both, "PodMonitor").iter().map(|monitor| text(&monitor["metadata"]["name"])).collect();
-    assert_eq!(names, ["decree-sidecar"], "the ServiceMonitor already scrapes the operator");
+    assert_eq!(names, ["decree-sidecar", "decree-voter"], "the ServiceMonitor already scrapes the operator");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs Helm: cargo verify"]
+fn dedicated_voters_are_scraped_like_sidecars_under_their_own_job() -> Result<()> {
+    let objects = render("podMonitor.enabled=true,watchNamespaces={shop}")?;
+    let monitors = of_kind(&objects, "PodMonitor");
+    let spec = |name: &'static str| {
+        let monitor = monitors.iter().find(|monitor| monitor["metadata"]["name"] == name);
+        monitor.map(|monitor| monitor["spec"].clone()).context(name)
+    };
+    let mut expected = spec("decree-sidecar")?;
+    expected["selector"]["matchExpressions"][0]["key"] = json!("decree.dev/voter");
+    expected["podMetricsEndpoints"][0]["relabelings"][0]["replacement"] = json!("decree-voter");
+    assert_eq!(spec("decree-voter")?, expected);
     Ok(())
 }
 
@@ -72,6 +88,7 @@ fn watch_namespaces_moves_every_namespaced_permission_into_roles() -> Result<()>
     let cluster_scoped = [
         "tokenreviews",
         "namespaces",
+        "storageclasses",
         "ciliumclusterwidenetworkpolicies",
         "globalnetworkpolicies",
         "clusternetworkpolicies",

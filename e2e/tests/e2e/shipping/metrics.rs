@@ -20,7 +20,11 @@ use exported::Exported;
 #[ignore = "needs Helm and the compiled sidecar and operator: cargo verify"]
 fn every_metric_and_label_in_a_query_is_exported() -> Result<()> {
     let mut exported = Exported::default();
-    exported.add_target("decree-sidecar", &sidecar::scrape()?, &tools::path("sidecar/src"))?;
+    // A dedicated voter is the same program, and exports the Raft metrics of a sidecar.
+    let member = sidecar::scrape()?;
+    for job in ["decree-sidecar", "decree-voter"] {
+        exported.add_target(job, &member, &tools::path("sidecar/src"))?;
+    }
     exported.add_target("decree-operator", &operator::scrape()?, &tools::path("operator/src"))?;
     exported.add_sources(&tools::path("crds/wire/src"))?;
 
@@ -54,6 +58,14 @@ fn the_dashboards_queries_are_valid_promql() -> Result<()> {
     fs::write(&file, serde_yaml::to_string(&json!({"groups": [{"name": "dashboard", "rules": rules}]}))?)?;
     let report = tools::run(Command::new("promtool").args(["check", "rules"]).arg(file.path()))?;
     assert!(report.contains(&format!("{} rules found", rules.len())), "{report}");
+    Ok(())
+}
+
+#[test]
+fn the_dashboards_raft_queries_include_the_voters_which_have_no_class() -> Result<()> {
+    for (expression, _) in dashboard_queries()? {
+        assert!(!(expression.contains("decree_raft_") && expression.contains("$class")), "{expression}");
+    }
     Ok(())
 }
 
