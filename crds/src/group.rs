@@ -1,6 +1,7 @@
 //! The `ConsensusGroup` custom resource.
 
 pub mod status;
+pub mod voters;
 
 use std::time;
 
@@ -10,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use status::ConsensusGroupStatus;
+use voters::{Storage, VoterPods};
 
 /// Desired state of a Raft group. Only the operator adds, promotes, replaces and removes members. See
 /// docs/how-to/raft.md.
@@ -44,13 +46,19 @@ use status::ConsensusGroupStatus;
 )]
 pub struct ConsensusGroupSpec {
     /// Desired number of voting members: 1, 3, 5 or 7. Three tolerate the loss of one, and five the loss of
-    /// two. The group has fewer while there are not enough agents. Additional agents are learners, which can
-    /// replace a voter. Even numbers are rejected because they add no fault tolerance. Default: 3.
+    /// two. If the application's pods vote, the group has fewer while there are not enough of them. All other
+    /// pods are learners. Even numbers are rejected because they add no fault tolerance. Default: 3.
     #[serde(default = "default_voters")]
     #[schemars(range(min = 1, max = 7))]
     #[x_kube(validation = Rule::new("self % 2 == 1")
         .message("voters must be odd: 1, 3, 5 or 7"))]
     pub voters: i32,
+    /// Where the voters keep the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage: Option<Storage>,
+    /// Settings for the pods of the dedicated voters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub voter_pods: Option<VoterPods>,
     /// How long followers wait without hearing from the leader before they start an election. Failover takes
     /// less than twice this value. Changes apply when a pod next starts. Range: 300ms to 1m. Default: 1s.
     #[serde(default = "default_election_timeout")]
@@ -80,10 +88,17 @@ pub struct ConsensusGroupSpec {
     pub publish: Option<Publish>,
 }
 
+impl ConsensusGroupSpec {
+    /// Whether `storage.ephemeral` is set.
+    pub fn is_ephemeral(&self) -> bool {
+        self.storage.as_ref().is_some_and(|storage| storage.ephemeral)
+    }
+}
+
 /// When a command is acknowledged and applied. Quorum: once a majority of voters has it on disk. Published:
 /// once it is also on the decisions topic, which requires the engine's `spec.kafka`. The value is fixed when
 /// the group bootstraps and is shown in `status.genesis`; a later change is reported but not applied. Default:
-/// Published if `publish` is set with the ExactlyOnce guarantee and all members use ephemeral storage,
+/// Published if `publish` is set with the ExactlyOnce guarantee and no application pod has a claim for the log,
 /// otherwise Quorum. Setting only the engine's `spec.kafka` does not select Published, because Published blocks
 /// writes while Kafka is unavailable. See docs/guarantees.md#durability.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,6 +167,8 @@ impl Default for ConsensusGroupSpec {
     fn default() -> Self {
         Self {
             voters: default_voters(),
+            storage: None,
+            voter_pods: None,
             election_timeout: default_election_timeout(),
             heartbeat_interval: default_heartbeat_interval(),
             durability: None,

@@ -4,6 +4,9 @@
 pub const PREFIX: &str = "decree.dev/";
 /// Pod label that enables injection and names the pod's engine.
 pub const ENGINE: &str = "decree.dev/engine";
+
+/// Label, set by Decree, that names the engine on its dedicated voters' pods, claims and StatefulSet.
+pub const VOTER: &str = "decree.dev/voter";
 /// Pod label that names the agent class. Optional if the engine has only one class; injection then adds it.
 pub const CLASS: &str = "decree.dev/class";
 /// Pod annotation with the highest command version that the application supports.
@@ -47,6 +50,12 @@ pub const EVENT_REQUEST: &str = "decree.dev/event-request";
 /// Pod annotation, set by Decree, with the last time it prompted the kubelet to refresh the sidecar
 /// configuration.
 pub const REFRESH_REQUESTED: &str = "decree.dev/told";
+
+/// Annotation, set by Decree on the voters' StatefulSet, with a hash of what it last applied.
+pub const TEMPLATE_HASH: &str = "decree.dev/applied";
+
+/// Annotation, set by Decree on the voters' pods, with the group's Raft timings.
+pub const TIMINGS: &str = "decree.dev/timings";
 
 /// Group annotation with the incarnation that lost its quorum. Approves recovery and accepts the data loss.
 pub const RECOVER: &str = "decree.dev/recover";
@@ -104,6 +113,17 @@ pub const API_TOKEN_KEY: &str = "token";
 /// Name of a per-engine object.
 pub fn engine_object(engine: &str) -> String {
     format!("decree-{engine}")
+}
+
+/// Name of the StatefulSet of an engine's dedicated voters. It is within the 52 characters that a StatefulSet's
+/// name may have.
+pub fn voters(engine: &str) -> String {
+    format!("decree-raft-{engine}")
+}
+
+/// Name of the dedicated voters' disruption budget. No engine's or class's budget has two dots.
+pub fn voters_budget(engine: &str) -> String {
+    format!("decree-{engine}.raft.voters")
 }
 
 /// Name of a per-class object. Engine and class names contain no dots, so the separator prevents collisions.

@@ -18,6 +18,9 @@ pub use crate::without_kube::{
 };
 
 pub type Condition = Value;
+pub type LocalObjectReference = Value;
+pub type NodeAffinity = Value;
+pub type Toleration = Value;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Time(pub jiff::Timestamp);

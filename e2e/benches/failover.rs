@@ -4,6 +4,8 @@
 //! `cargo bench -p decree-e2e --bench failover` starts its own test cluster, installs Decree, injects each
 //! fault ten times, and prints the time to the next response through another pod. Pass `-- --times 3` for
 //! fewer repetitions, or `--bed NAME` to use another test cluster and leave it running.
+//!
+//! With `--scaling`, it prints the longest pause while a Deployment scales from 3 pods to 30 and back instead.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,16 +14,19 @@ use anyhow::Result;
 use clap::Parser;
 use decree_bench::builds::sidecar_or_build;
 use decree_bench::numbers::{ms, percentile};
+use decree_e2e::client::Client;
 use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::faults::failover::FailoverFault;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::progress::Progress;
+use decree_e2e::workload::posting::Posting;
 use decree_e2e::{Namespace, TestCluster, install};
 
 /// Test cluster used without `--bed`.
 const DEFAULT_CLUSTER: &str = "failover";
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
+const MOST_AGENTS: usize = 30;
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Benchmarks leader failover.
@@ -30,6 +35,9 @@ struct Arguments {
     /// Repetitions per fault
     #[arg(long, default_value_t = 10)]
     times: usize,
+    /// Measure scaling instead of faults
+    #[arg(long)]
+    scaling: bool,
     /// Use this test cluster, starting it if necessary, and leave it running
     #[arg(long)]
     bed: Option<String>,
@@ -53,8 +61,10 @@ fn main() -> Result<()> {
     } else {
         start_and_install(&cluster, arguments.sidecar, &progress)?
     };
-    let measured =
-        cluster.inside(|| cluster.in_namespace("failover", |namespace| run(namespace, arguments.times)));
+    let measured = cluster.inside(|| match arguments.scaling {
+        true => compare_scaling(&cluster),
+        false => cluster.in_namespace("failover", |namespace| run(namespace, arguments.times)),
+    });
     match arguments.bed {
         Some(_) => measured,
         None => measured.and(cluster.down()),
@@ -99,4 +109,49 @@ fn run(namespace: &Namespace, times: usize) -> Result<()> {
         println!("  samples: {took:.2?}");
     }
     Ok(())
+}
+
+fn compare_scaling(cluster: &TestCluster) -> Result<()> {
+    println!(
+        "\nThe slowest write while scaling from {AGENTS} pods to {MOST_AGENTS} and back, {AGENTS} at a time\n"
+    );
+    for (what, group) in [
+        ("dedicated voters", manifests::group(ENGINE, AGENTS)),
+        ("pods that vote", manifests::ephemeral_group(ENGINE, AGENTS)),
+    ] {
+        let slowest = cluster.in_namespace("scaling", |namespace| {
+            namespace.apply(&group.to_string())?;
+            scale(namespace)
+        })?;
+        println!("{what:20} {:>7}ms", ms(slowest));
+    }
+    Ok(())
+}
+
+/// Returns the time of the slowest write, including its retries.
+fn scale(namespace: &Namespace) -> Result<Duration> {
+    namespace.apply(&manifests::grouped_counter_engine(namespace.cluster(), ENGINE).to_string())?;
+    namespace.apply(&manifests::counters(ENGINE, AGENTS).to_string())?;
+    namespace.wait_group(ENGINE, AGENTS, AGENTS, READY_TIMEOUT)?;
+    let service =
+        Client::with_timeout(format!("http://{}", namespace.service_address(ENGINE)?), READY_TIMEOUT);
+    let pace = Duration::from_millis(100);
+    let posting = Posting {
+        service: &service,
+        path: "/increment",
+        name: "scaling",
+        clients: 2,
+        pace,
+        retry_timeout: READY_TIMEOUT,
+    };
+    let ((), posted) = posting.during(|_| {
+        let up = (AGENTS..MOST_AGENTS).step_by(AGENTS);
+        for pods in up.clone().chain([MOST_AGENTS]).chain(up.rev()) {
+            namespace.scale(&format!("deployment/{ENGINE}"), pods)?;
+            namespace.wait_group(ENGINE, pods, AGENTS, READY_TIMEOUT)?;
+        }
+        Ok(())
+    })?;
+    posted.ensure_all_acknowledged()?;
+    Ok(posted.slowest)
 }

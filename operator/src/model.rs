@@ -20,7 +20,7 @@ pub mod local_api;
 pub mod mesh;
 mod pod_identity;
 pub mod pulsar;
-pub(crate) mod quantity;
+pub mod quantity;
 pub mod reasons;
 pub(crate) mod removed_spellings;
 pub mod resync;

@@ -8,6 +8,7 @@ pub mod network_policy;
 pub mod revoked;
 pub mod secret;
 pub mod service;
+pub mod voters;
 
 use std::collections::BTreeMap;
 

@@ -156,6 +156,9 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
             engines: engines.clone(),
             groups: watches.groups.0.clone(),
             pods: watches.pods.0.clone(),
+            voters: watches.voters.0.clone(),
+            voter_sets: watches.voter_sets.0.clone(),
+            claims: watches.claims.0.clone(),
             services: watches.services.0.clone(),
             budgets: watches.budgets.0.clone(),
             policies: watches.policies.0.clone(),
@@ -248,7 +251,10 @@ async fn run_engine_controller(
         .watches_stream(watches.services.1, of_service)
         .watches_stream(watches.budgets.1, of_budget)
         .watches_stream(watches.policies.1, of_policy)
-        .watches_stream(watches.pods.1, watches::engine_of)
+        .watches_stream(watches.pods, |pod| watches::engine_of(&pod))
+        .watches_stream(watches.voters, |pod| watches::engine_of(&pod))
+        .watches_stream(watches.voter_sets, |set| watches::engine_of(&set))
+        .watches_stream(watches.claims, |claim| watches::engine_of(&claim))
         .reconcile_on(triggers)
         .reconcile_all_on(became_leader)
         .graceful_shutdown_on(stop.cancelled_owned());

@@ -271,7 +271,7 @@ impl Agent {
 
     /// The reasons to be unready, apart from those that need a substitute.
     fn blockers(&self) -> Vec<Trouble> {
-        let mut troubles = self.with_readiness_inputs(|inputs, _| readiness::unready(inputs));
+        let mut troubles = self.with_readiness_inputs(|inputs, _| self.own_blockers(inputs));
         // A new, empty instance passes its health check before the apply loop has noticed it.
         if let Some(engine) = self.engine()
             && troubles.is_empty()
@@ -294,6 +294,14 @@ impl Agent {
         troubles
     }
 
+    fn own_blockers(&self, inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
+        if self.pod().is_voter {
+            readiness::unready_voter(inputs, self.member().and_then(LocalMember::log).is_some())
+        } else {
+            readiness::unready(inputs)
+        }
+    }
+
     /// Whether the agent is active, has caught up since its start, and is not shutting down.
     pub(crate) fn is_applying(&self) -> bool {
         let is_running =
@@ -303,7 +311,9 @@ impl Agent {
 
     /// All current problems, including those that do not affect readiness.
     pub fn troubles(&self) -> Vec<Trouble> {
-        let mut troubles = self.with_readiness_inputs(readiness::troubles);
+        let mut troubles = self.with_readiness_inputs(|inputs, stale_document| {
+            readiness::with_warnings(self.own_blockers(inputs), inputs, stale_document)
+        });
         troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
         let stall = self.0.features.withdrawal.lock().trouble();
         // Any other reason to be unready is nearer to the cause.
@@ -369,13 +379,14 @@ impl Agent {
 
     fn with_readiness_inputs<T>(&self, evaluate: impl FnOnce(ReadinessInputs<'_>, Option<&str>) -> T) -> T {
         let config_updates = self.0.config_updates.borrow().clone();
+        let needs_no_class = self.0.pod.is_voter && config_updates.current.is_some();
         let class = class(&config_updates, self.0.pod.class.as_deref());
         let progress = self.progress();
         let group =
             self.member().map_or_else(|| self.0.startup_trouble.borrow().clone(), LocalMember::wait_reason);
         let inputs = ReadinessInputs {
             phase: self.phase(),
-            document: class.as_ref().map(drop).map_err(String::as_str),
+            document: if needs_no_class { Ok(()) } else { class.as_ref().map(drop).map_err(String::as_str) },
             group: group.as_ref(),
             progress: progress.as_ref(),
         };

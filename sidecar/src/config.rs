@@ -13,6 +13,7 @@ pub mod credentials;
 pub(crate) mod import;
 pub(crate) mod signing_key;
 mod standalone;
+mod stored_skips;
 pub mod watcher;
 
 /// Settings that are fixed at process start.
@@ -70,9 +71,19 @@ pub struct Pod {
     /// The pod's IP address, used for probes that specify no host.
     #[arg(long = "pod-ip", env = env::IP, default_value = "127.0.0.1")]
     pub ip: String,
+    /// The pod is a dedicated voter. See [`Self::into_voter`].
+    #[arg(skip)]
+    pub is_voter: bool,
 }
 
 impl Pod {
+    /// Turns these settings into those of a dedicated voter, which has no application.
+    #[must_use]
+    pub fn into_voter(self) -> Self {
+        // No class has the empty name, whereas `None` would select an engine's only class.
+        Self { is_voter: true, class: Some(String::new()), ..self }
+    }
+
     /// Overrides the port and delivery mode of `class` with the values that this pod was created with.
     ///
     /// Changes to them apply only to new pods. With a different path, the running application would respond

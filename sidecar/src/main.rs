@@ -34,6 +34,11 @@ enum Command {
         #[arg(long, env = env::DETERMINISTIC, value_name = "RUNTIME")]
         deterministic: Option<Runtime>,
     },
+    /// Run a member of a Raft group that has no application. Used by the operator's dedicated voters.
+    Vote {
+        #[command(flatten)]
+        config: Box<Config>,
+    },
     /// Write the Java hook's jar to a file, for a machine or an image without a JDK.
     JavaHook {
         /// The file to write. The sidecar uses a decree-hook.jar in its own directory.
@@ -77,6 +82,7 @@ fn arguments() -> Command {
         let known = [
             "run",
             "java-hook",
+            pod::VOTE,
             pod::PRE_STOP,
             pod::ALIVE,
             pod::WAIT_VOLUME,
@@ -105,6 +111,10 @@ fn start(command: Command) -> anyhow::Result<()> {
             }
             .with_context(|| format!("cannot update the hook in {}", run.display()))?;
             runtime::run_blocking(*config)
+        }
+        Command::Vote { config } => {
+            let Config { pod, places } = *config;
+            runtime::run_blocking(Config { pod: pod.into_voter(), places })
         }
         Command::JavaHook { file } => std::fs::write(&file, hook::java_jar()?)
             .with_context(|| format!("cannot write {}", file.display())),

@@ -165,23 +165,25 @@ pub async fn run(config: Config) -> Result<(), Error> {
         tracing::warn!(%error, "cannot close the state directory to other users");
     }
     let buffers = BufferPool::with_spool(&locations.state, locations.effective_state_limit());
-    let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
+    let (watch, config_updates) =
+        Watch::new(locations.document.clone(), pod.class.clone(), Some(locations.state.clone()));
     let agent = Agent::new(pod, config_updates, Metrics::default(), buffers);
     let flushed = CancellationToken::new();
     let stopped = CancellationToken::new();
-    let proxy_threads = ProxyThreads::start(locations.proxy_threads).map_err(Error::Threads)?;
+    let proxy_threads = if agent.pod().is_voter { Some(0) } else { locations.proxy_threads };
+    let proxy_threads = ProxyThreads::start(proxy_threads).map_err(Error::Threads)?;
     let mut tasks = Tasks::default();
 
     tasks.add("document", watch.run(stopped.clone()));
     // Before the listeners open, so that no request bypasses the quota or finds a feature missing.
     features::configure(&agent).await;
     tasks.add("features", features::run(agent.clone(), stopped.clone()));
-    tasks.add("crdts", agent.features().crdts.clone().run(locations.state.join(CRDT_DIR), stopped.clone()));
-    watch_direct_calls(&agent, &locations);
-    start_listeners(&mut tasks, &agent, &locations, &proxy_threads.handle(), &stopped).await?;
-    let probing = agent.clone();
-    let probe_stop = stopped.clone();
-    tasks.add("probe", async move { probing.probe().run(probe_stop).await });
+    if !agent.pod().is_voter {
+        serve_application(&mut tasks, &agent, &locations, &proxy_threads.handle(), &stopped).await?;
+    }
+    let health = admin::router(agent.clone());
+    let health_listener = listen(locations.health).await?;
+    tasks.add("health", serve(health_listener, health, Limits::new(admin::CONNECTIONS), stopped.clone()));
     tasks.add("memory", decree_kafka::trim_heap_periodically(stopped.clone().cancelled_owned()));
     let (publisher, published) = watch::channel(None);
     tasks.add("heartbeats", heartbeat::run(agent.clone(), published, stopped.clone()));
@@ -225,19 +227,24 @@ fn watch_direct_calls(agent: &Agent, locations: &Locations) {
         .get_or_init(|| DirectCalls::new(hook.status_directory(), ports, &agent.pod().ip));
 }
 
-async fn start_listeners(
+/// Starts the listeners and tasks that only a pod with an application has.
+async fn serve_application(
     tasks: &mut Tasks,
     agent: &Agent,
     locations: &Locations,
     proxy_runtime: &Handle,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
+    tasks.add("crdts", agent.features().crdts.clone().run(locations.state.join(CRDT_DIR), stop.clone()));
+    watch_direct_calls(agent, locations);
+    let probing = agent.clone();
+    let probe_stop = stop.clone();
+    tasks.add("probe", async move { probing.probe().run(probe_stop).await });
+
     let budget = BodyBudget::default();
     let (local, socket) = api::routers(agent.clone(), budget.clone());
-    let health = admin::router(agent.clone());
     let replicate = proxy::router(agent.clone(), budget);
     let api_listener = listen(locations.api).await?;
-    let health_listener = listen(locations.health).await?;
     let proxy_listener = listen(locations.replicate).await?;
     crate::hook::publish_proxy(&locations.run, locations.replicate, &agent.pod().ip);
     let socket_listener = listen_unix(&locations.socket())?;
@@ -250,7 +257,6 @@ async fn start_listeners(
     };
     tasks.add("api", serve_scaled(api_listener, local, local_limits, scaled(2), stop.clone()));
     tasks.add("socket", serve_scaled(socket_listener, socket, local_limits, scaled(2), stop.clone()));
-    tasks.add("health", serve(health_listener, health, Limits::new(admin::CONNECTIONS), stop.clone()));
     tasks.add_on(
         proxy_runtime,
         "replicate",

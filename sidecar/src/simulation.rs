@@ -42,12 +42,14 @@ mod application;
 mod bucket;
 mod subscriptions;
 mod upstream;
+mod voter;
 
 pub use crate::replica::crash::{Crash, CrashPoint};
 pub use application::Application;
 pub use bucket::{Bucket, StoredSnapshot};
 pub use subscriptions::{AppendedEvents, Endpoint, SelectedEvent};
 pub use upstream::{CallError, OpenStream, RecordedUpstreams, StreamBody};
+pub use voter::{Voter, VoterConfiguration};
 
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
 pub fn begin(seed: u64) {

@@ -36,6 +36,7 @@ mod clock;
 pub(crate) mod command;
 mod compaction;
 mod confirmed;
+pub(crate) mod control_reader;
 pub(crate) mod copies;
 pub(crate) mod deferred_writer;
 pub(crate) mod download;

@@ -14,7 +14,7 @@
 - apiGroups: [decree.dev]
   resources: [consensusgroups/status]
   verbs: [patch]
-# Track agent pods.
+# Track agent pods and dedicated voters.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch]
@@ -23,14 +23,15 @@
 - apiGroups: [""]
   resources: [pods/status]
   verbs: [patch]
-# Check whether a deleted member's volume still exists.
+# Check whether a deleted member's volume still exists. Expand the claims of dedicated voters, and delete one that has no
+# volume.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  verbs: [get]
-# Check whether that member's pod will be recreated, in which case it keeps its vote.
+  verbs: [get, list, watch, patch, delete]
+# Run the dedicated voters, and check whether a deleted member's pod will be recreated.
 - apiGroups: [apps]
   resources: [statefulsets]
-  verbs: [get]
+  verbs: [get, list, watch, create, patch, delete]
 # Find the revision that is being rolled out, for rollout.strategy Handover. This reads StatefulSets too.
 - apiGroups: [apps]
   resources: [deployments, replicasets]

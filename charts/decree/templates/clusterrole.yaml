@@ -18,6 +18,10 @@ rules:
   resources: [namespaces]
   resourceNames: [kube-system]
   verbs: [get]
+# Explain why dedicated voters would get no volumes.
+- apiGroups: [storage.k8s.io]
+  resources: [storageclasses]
+  verbs: [list]
 # Detect cluster-wide network policies, which the policies for replicate.isolate must not loosen.
 - apiGroups: [cilium.io]
   resources: [ciliumclusterwidenetworkpolicies]

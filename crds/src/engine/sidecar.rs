@@ -18,7 +18,8 @@ pub struct Sidecar {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
     /// Pod volume for the sidecar's state, which includes the log with the Raft backend. No other container
-    /// may use it. Default: a size-limited emptyDir, which is deleted with the pod.
+    /// may use it. Default: a size-limited emptyDir, which is deleted with the pod. Unless it is a claim, the group gets
+    /// dedicated voters that keep the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
     /// OpenTelemetry, AWS and proxy environment variables for the sidecar, at most 32. `spec.telemetry` and

@@ -36,6 +36,9 @@ pub struct ConsensusGroupStatus {
     /// Healthy voters out of the desired number, for example `3/3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<String>,
+    /// Whether the operator runs dedicated voters for this group. Once true, it stays true.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dedicated_voters: bool,
     /// Incarnation (epoch ID) that `members` refers to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members_of: Option<String>,

@@ -42,7 +42,7 @@ use overload::Overload;
 use proxy::Proxy;
 pub use pulsar::Pulsar;
 pub use rule::Rule;
-use skips::{Skips, UnaffectedClasses};
+use skips::{SkipRecord, Skips, UnaffectedClasses};
 use snapshots::S3;
 use streams::StreamLimits;
 pub use tls::{ClientCertificate, Tls};
@@ -417,6 +417,11 @@ impl Document {
             (None, _) => None,
             (Some(name), classes) => classes.iter().find(|c| c.name == name),
         }
+    }
+
+    /// The skipped commands, and the classes that they do not concern.
+    pub fn skip_record(&self) -> SkipRecord {
+        SkipRecord { skipped: self.skips.skipped.clone(), unaffected: self.unaffected_by_skips.clone() }
     }
 
     /// The position of the log's first entry, if the engine starts from an export and that is known.

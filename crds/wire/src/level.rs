@@ -72,6 +72,8 @@ pub enum LogCapability {
     Generator8,
     /// The entries of recorded calls do not count toward the deduplication window.
     UncountedCalls,
+    /// The sidecar can run as a dedicated voter, and members store the skips beside the log.
+    DedicatedVoters,
 }
 
 impl LogCapability {
@@ -91,7 +93,11 @@ impl LogCapability {
             Self::ConfirmedResyncs | Self::RefusalChecks | Self::Generator5 => 20,
             Self::Pacing | Self::UnhashedIndexes | Self::DefaultQueue | Self::Generator6 => 21,
             Self::BatchedCallNotes | Self::UnhashedComments | Self::Generator7 => 22,
-            Self::Callers | Self::StartupSeed | Self::Generator8 | Self::UncountedCalls => 23,
+            Self::Callers
+            | Self::StartupSeed
+            | Self::Generator8
+            | Self::UncountedCalls
+            | Self::DedicatedVoters => 23,
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::document::skips::SkipRecord;
 use crate::group::{Genesis, MemberId};
 use crate::position::{Incarnation, Position};
 use crate::settings::Settings;
@@ -111,6 +112,12 @@ pub struct Member {
     /// Replication status, reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leads: Option<Leads>,
+    /// The skips that the member respects, from its configuration and its volume.
+    #[serde(default, skip_serializing_if = "SkipRecord::is_empty")]
+    pub skips: SkipRecord,
+    /// Why a dedicated voter could not do a leader's work, such as archiving the log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cannot_lead: Option<String>,
 }
 
 /// A member's Raft timings, fixed for the lifetime of its process.

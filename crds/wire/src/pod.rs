@@ -9,6 +9,9 @@ pub const PRE_STOP: &str = "pre-stop";
 /// Subcommand for the container's startup probe. Checks that the running sidecar responds.
 pub const ALIVE: &str = "alive";
 
+/// Subcommand that runs a dedicated voter.
+pub const VOTE: &str = "vote";
+
 /// Subcommand that exits once the running sidecar has prepared the snapshot volume.
 pub const WAIT_VOLUME: &str = "wait-volume";
 

@@ -51,5 +51,6 @@ mod upstreams;
 mod validation;
 mod version;
 mod volumes;
+mod voters;
 pub(crate) mod web;
 mod webhook_rotation;

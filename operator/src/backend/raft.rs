@@ -14,3 +14,6 @@ pub mod step;
 pub mod topics;
 pub mod transfer_target;
 pub mod view;
+pub mod voter_set;
+pub mod voter_upkeep;
+pub mod voters;

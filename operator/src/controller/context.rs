@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use decree_crds::{ConsensusGroup, DecisionEngine};
 use decree_wire::position::EngineName;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Client;
@@ -86,6 +87,12 @@ pub struct Stores {
     pub groups: Store<ConsensusGroup>,
     /// Pods with the engine label.
     pub pods: Store<Pod>,
+    /// The pods of dedicated voters.
+    pub voters: Store<Pod>,
+    /// The StatefulSets of dedicated voters.
+    pub voter_sets: Store<StatefulSet>,
+    /// The claims of dedicated voters.
+    pub claims: Store<PersistentVolumeClaim>,
     /// Services. For those that Decree does not manage, only their targets are kept.
     pub services: Store<Service>,
     /// PodDisruptionBudgets. For those that Decree does not manage, only their selectors are kept.
@@ -97,7 +104,9 @@ pub struct Stores {
 impl Stores {
     /// Waits for every store's initial sync. Returns `false` if a watch ended.
     pub(crate) async fn wait_until_synced(&self) -> bool {
-        let Self { engines, groups, pods, services, budgets, policies } = self;
+        let Self { engines, groups, pods, voters, voter_sets, claims, services, budgets, policies } = self;
+        let of_voters =
+            futures::join!(wait_for_sync(voters), wait_for_sync(voter_sets), wait_for_sync(claims));
         let kinds = futures::join!(wait_for_sync(engines), wait_for_sync(groups));
         let (pods, services, budgets, policies) = futures::join!(
             wait_for_sync(pods),
@@ -105,7 +114,7 @@ impl Stores {
             wait_for_sync(budgets),
             wait_for_sync(policies)
         );
-        kinds == (true, true) && pods && services && budgets && policies
+        kinds == (true, true) && of_voters == (true, true, true) && pods && services && budgets && policies
     }
 }
 

@@ -18,12 +18,12 @@ pub mod fetch;
 pub mod status;
 pub mod timings;
 pub mod validate;
+pub mod voters;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use decree_crds::group::status::ConsensusGroupStatus;
-use decree_crds::group::status::RecoveryOfferStatus;
+use decree_crds::group::status::{ConsensusGroupStatus, RecoveryOfferStatus, Role};
 use decree_crds::{ConsensusGroup, labels};
 use decree_wire::position::EngineName;
 use k8s_openapi::jiff::Timestamp;
@@ -35,14 +35,20 @@ use self::apply::Applied;
 use self::fetch::Fetched;
 use self::validate::Valid;
 use crate::backend::raft::deletion_cost;
+use crate::backend::raft::facts::Voting;
 use crate::backend::raft::name::GroupName;
 use crate::backend::raft::plan::{self, import, loss};
 use crate::backend::raft::step::Plan;
 use crate::backend::raft::view::View;
+use crate::backend::raft::voters::last_voting_ordinal;
 use crate::controller::conditions::{find_true, is_true};
 use crate::controller::context::Context;
 use crate::controller::reconciler::{Error, Next, Reconciler, causes, rounds};
 use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem, Resolution};
+use crate::model::reasons;
+
+const VOTERS_BLOCKED: &str = "VotersBlocked";
+const VOTERS_UNAVAILABLE: &str = "VotersUnavailable";
 
 /// Maximum rounds per reconcile, after which other groups are reconciled first.
 const MAX_ROUNDS: usize = 8;
@@ -101,8 +107,15 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
             if view.is_some() {
                 context.group_cache().clear_topic_state(name);
             }
-            let costs = view.map(|view| deletion_cost::costs(&view, &fetched.pods)).unwrap_or_default();
-            let applied = apply::apply(name, &plan, &costs, &fetched, context).await;
+            let skips = valid.facts.genesis.as_ref().map(|genesis| valid.facts.skips(genesis));
+            if skips.is_some_and(|skips| context.group_cache().record_skips(name, &skips)) {
+                context.trigger_reconcile(engine_of(name, &valid));
+            }
+            let costs =
+                view.as_ref().map(|view| deletion_cost::costs(view, &fetched.pods)).unwrap_or_default();
+            let mut applied = apply::apply(name, &plan, &costs, &fetched, context).await;
+            let told = Box::pin(run_voters(&valid, view.as_ref(), &fetched, &mut plan, context)).await;
+            applied.told.extend(told);
             (Some(valid), plan, applied)
         }
         Ok(valid) => {
@@ -115,6 +128,44 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
     let outcome = Outcome { valid, plan, applied };
     write(name, &fetched, &outcome, context).await?;
     Ok(outcome.next())
+}
+
+/// Runs the dedicated voters, adds their state to the plan, and returns the Events to publish.
+async fn run_voters(
+    valid: &Valid,
+    view: Option<&View<'_>>,
+    fetched: &Fetched,
+    plan: &mut Plan,
+    context: &Context,
+) -> Vec<(&'static str, String)> {
+    let facts = &valid.facts;
+    let conditions = fetched.object.status.iter().flat_map(|status| &status.conditions);
+    let mut reported =
+        conditions.flat_map(|known| reasons::in_condition(&known.type_, &known.reason, &known.message));
+    let was_blocked = reported.any(|(reason, _)| [VOTERS_BLOCKED, VOTERS_UNAVAILABLE].contains(&reason));
+    // A membership step has made the view stale.
+    let view = view.filter(|_| plan.step.is_none());
+    let round = voters::Round {
+        group: &fetched.object,
+        observed: &fetched.voters,
+        pods: &fetched.pods,
+        facts,
+        view,
+        context,
+    };
+    let voters::Report { blocked, told } = voters::reconcile(round, was_blocked).await;
+    match blocked {
+        Some(message) if facts.genesis.is_none() => {
+            plan.problems.push(Problem::transient(VOTERS_UNAVAILABLE, message));
+            plan.waiting = None;
+        }
+        Some(message) => plan.alerts.push(Alert { reason: VOTERS_BLOCKED, message }),
+        None if facts.voting == Voting::Moving && plan.problems.is_empty() => {
+            plan.waiting = plan.waiting.or(Some("Moving the log to dedicated voters."));
+        }
+        None => {}
+    }
+    told
 }
 
 struct Outcome {
@@ -252,6 +303,7 @@ async fn write(
     });
     status.recovery_offer = outcome.recovery_offer();
     status.loss_start = loss_start;
+    status.dedicated_voters |= outcome.valid.iter().any(|valid| last_voting_ordinal(&valid.facts).is_some());
     let mut pending = events::action_events(&fetched.object, &outcome.applied.told);
     if *previous != status && !is_transient(outcome, previous, &status) {
         let written = apply::status(name, &status, context).await;
@@ -279,6 +331,7 @@ fn is_transient(outcome: &Outcome, previous: &ConsensusGroupStatus, status: &Con
         && outcome.applied.problems.is_empty()
         && previous.observed_generation == status.observed_generation
         && previous.leader == status.leader
+        && previous.dedicated_voters == status.dedicated_voters
         && previous.members.is_empty() == status.members.is_empty()
         && loss_message(previous) == loss_message(status)
 }
@@ -291,9 +344,14 @@ fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatu
     let differs = |type_: &str| is_true(&previous.conditions, type_) != is_true(&status.conditions, type_);
     previous.leader != status.leader
         || previous.members.len() != status.members.len()
+        || voter_pods(previous).ne(voter_pods(status))
         || differs("Quorum")
         || differs("Ready")
         || ENGINE_CONDITIONS.iter().any(|type_| differs(type_))
+}
+
+fn voter_pods(status: &ConsensusGroupStatus) -> impl Iterator<Item = &String> {
+    status.members.iter().filter(|member| member.role == Role::Voter).map(|member| &member.pod)
 }
 
 /// Logs a failed reconcile and schedules a retry.

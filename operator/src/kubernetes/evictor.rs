@@ -63,8 +63,20 @@ impl Evictor {
     /// # Errors
     /// If the request fails or times out.
     pub async fn pods(&self, engine: &EngineName) -> Result<Vec<Arc<Pod>>, Error> {
+        self.list(labels::ENGINE, engine).await
+    }
+
+    /// Like [`Self::pods`], for the engine's dedicated voters.
+    ///
+    /// # Errors
+    /// If the request fails or times out.
+    pub async fn voters(&self, engine: &EngineName) -> Result<Vec<Arc<Pod>>, Error> {
+        self.list(labels::VOTER, engine).await
+    }
+
+    async fn list(&self, label: &str, engine: &EngineName) -> Result<Vec<Arc<Pod>>, Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &engine.namespace);
-        let of_engine = ListParams::default().labels(&format!("{}={}", labels::ENGINE, engine.name));
+        let of_engine = ListParams::default().labels(&format!("{label}={}", engine.name));
         let list = with_timeout(api.list(&of_engine)).await?;
         Ok(list.items.into_iter().map(Arc::new).collect())
     }

@@ -7,8 +7,8 @@ use decree_wire::pod::CONTAINER;
 use decree_wire::rollout::REVISION_VARIABLE;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, OwnerReference};
-use kube::ResourceExt;
 use kube::core::{Selector, SelectorExt};
+use kube::{Resource, ResourceExt};
 
 use crate::model::spec::{Class, Engine};
 
@@ -28,6 +28,19 @@ pub fn is_terminal(pod: &Pod) -> bool {
 /// Whether the pod has a sidecar.
 pub fn is_injected(pod: &Pod) -> bool {
     sidecar(pod).is_some()
+}
+
+/// Whether the pod is one of the dedicated voters that the operator runs.
+pub fn is_voter(pod: &Pod) -> bool {
+    pod.labels().contains_key(labels::VOTER) && !pod.labels().contains_key(labels::ENGINE)
+}
+
+/// The engine in whose Raft group the pod may be a member, as an agent or as a dedicated voter.
+pub fn member_engine(pod: &Pod) -> Option<&String> {
+    match pod.labels().get(labels::ENGINE) {
+        Some(engine) => is_injected(pod).then_some(engine),
+        None => pod.labels().get(labels::VOTER),
+    }
 }
 
 /// The sidecar container, if any.
@@ -73,6 +86,18 @@ pub fn class<'a>(pod: &Pod, engine: &'a Engine) -> Option<&'a Class> {
 /// The controller that replaces the pod when it is deleted.
 pub fn owner(pod: &Pod) -> Option<&OwnerReference> {
     pod.owner_references().iter().find(|owner| owner.controller == Some(true))
+}
+
+/// Owners that keep an object from being garbage collected while these pods exist. Controllers are preferred to pods,
+/// because otherwise each new pod would cause a write.
+pub(crate) fn lasting_owners<'a>(pods: impl Iterator<Item = &'a Pod>) -> Vec<OwnerReference> {
+    let mut owners = BTreeMap::new();
+    for pod in pods {
+        let Some(lasting) = owner(pod).cloned().or_else(|| pod.owner_ref(&())) else { continue };
+        let lasting = OwnerReference { controller: None, block_owner_deletion: None, ..lasting };
+        owners.insert(lasting.uid.clone(), lasting);
+    }
+    owners.into_values().collect()
 }
 
 /// The selector for a class's pods. The class label is optional if the engine has only one class.

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// The quantity in bytes, rounded down. Returns `None` for an invalid quantity, which the API server would
 /// reject.
-pub(crate) fn bytes(quantity: &Quantity) -> Option<u64> {
+pub fn bytes(quantity: &Quantity) -> Option<u64> {
     // Exact up to 8 PiB. The cast saturates at 0 and `u64::MAX`.
     parse(&quantity.0).map(|value| value as u64)
 }

@@ -8,7 +8,7 @@ use crate::remediation::detector::suspect::{Liveness, View};
 
 /// Returns a warning for each persistent stall that a live agent reports.
 pub fn stalled(view: &View) -> Vec<Alert> {
-    let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
+    let live = view.members().filter(|agent| agent.liveness == Liveness::Live);
     let troubles: Vec<_> = live.flat_map(|agent| &agent.lasting).collect();
     let alert = |(reason, summary): (&'static str, &str)| {
         let trouble = troubles.iter().find(|trouble| trouble.reason == reason)?;

@@ -28,7 +28,7 @@ fn agents_reporting(view: &View, reason: &str) -> Option<String> {
         let reported = troubles.unwrap_or_default().iter().find(has_reason)?;
         Some(format!("{} ({})", agent.pod, reported.message))
     };
-    let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
+    let live = view.members().filter(|agent| agent.liveness == Liveness::Live);
     let agents: Vec<String> = live.filter_map(describe).collect();
     (!agents.is_empty()).then(|| pods::format_names(agents.iter().map(String::as_str)))
 }

@@ -54,7 +54,8 @@ impl CertifiedPods {
     #[must_use]
     pub(crate) fn updated(self, all_pods: &[Arc<Pod>], now: Timestamp) -> Self {
         let now = now.as_second();
-        let certified = all_pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod));
+        let certified =
+            all_pods.iter().filter(|pod| pods::member_engine(pod).is_some() && !pods::is_terminal(pod));
         let live: BTreeSet<String> = certified.filter_map(|pod| pod.uid()).collect();
         let since = |uid: String| (uid, now);
         let mut deleted: BTreeMap<String, i64> =

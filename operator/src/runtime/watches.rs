@@ -5,11 +5,12 @@ use std::fmt::Debug;
 
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_wire::pod::CONTAINER;
-use decree_wire::pod::env::{DETERMINISTIC, SERVICE_ACCOUNT};
+use decree_wire::pod::env::{DETERMINISTIC, SERVICE_ACCOUNT, STATE_LIMIT};
 use decree_wire::rollout::REVISION_VARIABLE;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
-use k8s_openapi::api::core::v1::{Container, Pod, Service};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::core::NamespaceResourceScope;
@@ -30,38 +31,48 @@ use crate::remediation::protection;
 /// Watch timeout. Below the 240 s after which load balancers drop an idle connection.
 const WATCH_SECONDS: u32 = 200;
 
-pub(super) type Watch<K> = (Store<K>, BoxStream<'static, Result<K, watcher::Error>>);
+type Changes<K> = BoxStream<'static, Result<K, watcher::Error>>;
+pub(super) type Watch<K> = (Store<K>, Changes<K>);
 
 /// All watches. Each stream updates its store while it is polled.
 pub(super) struct Watches {
     pub(super) engines: Watch<DecisionEngine>,
     pub(super) groups: Watch<ConsensusGroup>,
     pub(super) pods: Watch<Pod>,
+    pub(super) voters: Watch<Pod>,
+    pub(super) voter_sets: Watch<StatefulSet>,
+    pub(super) claims: Watch<PersistentVolumeClaim>,
     pub(super) services: Watch<Service>,
     pub(super) budgets: Watch<PodDisruptionBudget>,
     pub(super) policies: Watch<NetworkPolicy>,
 }
 
 impl Watches {
-    /// Splits off the group watch. The engine and pod watches also send each affected group to `group_trigger`.
+    /// Splits off the group watch. The watches of engines, pods and voters also send each affected group to `group_trigger`.
     pub(super) fn split(
         self,
         engines: &Store<DecisionEngine>,
         group_trigger: &mpsc::Sender<GroupName>,
     ) -> (Watch<ConsensusGroup>, EngineWatches) {
-        let Self { engines: (store, stream), groups, pods: (pods, changes), services, budgets, policies } =
-            self;
-        let trigger = group_trigger.clone();
-        let engine_store = engines.clone();
-        let changes = changes.inspect(move |pod| {
-            let engine = pod.as_ref().ok().and_then(|pod| engine_store.get(&engine_of(pod.clone())?));
-            queue_group(engine.as_deref(), &trigger);
-        });
+        let Self {
+            engines: (store, stream),
+            groups,
+            pods,
+            voters,
+            voter_sets,
+            claims,
+            services,
+            budgets,
+            policies,
+        } = self;
         let trigger = group_trigger.clone();
         let stream = stream.inspect(move |engine| queue_group(engine.as_ref().ok(), &trigger));
         let rest = EngineWatches {
             engines: (store, stream.boxed()),
-            pods: (pods, changes.boxed()),
+            pods: triggering_groups(pods, engines, group_trigger),
+            voters: triggering_groups(voters, engines, group_trigger),
+            voter_sets: triggering_groups(voter_sets, engines, group_trigger),
+            claims: triggering_groups(claims, engines, group_trigger),
             services,
             budgets,
             policies,
@@ -73,10 +84,31 @@ impl Watches {
 /// The watches that trigger engine reconciles.
 pub(super) struct EngineWatches {
     pub(super) engines: Watch<DecisionEngine>,
-    pub(super) pods: Watch<Pod>,
+    pub(super) pods: Changes<Pod>,
+    pub(super) voters: Changes<Pod>,
+    pub(super) voter_sets: Changes<StatefulSet>,
+    pub(super) claims: Changes<PersistentVolumeClaim>,
     pub(super) services: Watch<Service>,
     pub(super) budgets: Watch<PodDisruptionBudget>,
     pub(super) policies: Watch<NetworkPolicy>,
+}
+
+/// Makes each change also queue the group of the object's engine.
+fn triggering_groups<K>(
+    (_, changes): Watch<K>,
+    engines: &Store<DecisionEngine>,
+    group_trigger: &mpsc::Sender<GroupName>,
+) -> Changes<K>
+where
+    K: Resource<DynamicType = ()> + Clone + Send + 'static,
+{
+    let engines = engines.clone();
+    let trigger = group_trigger.clone();
+    let queue = move |object: &Result<K, watcher::Error>| {
+        let engine = object.as_ref().ok().and_then(|object| engines.get(&engine_of(object)?));
+        queue_group(engine.as_deref(), &trigger);
+    };
+    changes.inspect(queue).boxed()
 }
 
 /// Queues a reconcile of the engine's group. If the queue is full, the group waits for its periodic
@@ -103,6 +135,9 @@ pub(super) fn create(client: &Client, namespaces: Option<&BTreeSet<String>>) -> 
         engines: (engines, stream),
         groups: (groups, group_stream),
         pods: watch(client, namespaces, config().labels(labels::ENGINE), slim),
+        voters: watch(client, namespaces, config().labels(labels::VOTER), slim),
+        voter_sets: watch(client, namespaces, config().labels(labels::VOTER), keep_own_annotations),
+        claims: watch(client, namespaces, config().labels(labels::VOTER), keep_own_annotations),
         services: watch(client, namespaces, config(), trim_unmanaged(slim_service)),
         budgets: watch(client, namespaces, config(), trim_budget),
         policies: watch(client, namespaces, config(), trim_unmanaged(slim_policy)),
@@ -198,9 +233,9 @@ fn trim_budget(budget: &mut PodDisruptionBudget) {
     }
 }
 
-/// Trims a pod to its metadata, status, node, and container names and ports. The only annotations kept are
-/// the injection status, the deletion cost, [`AWAITS_DRAIN`] and [`SCRAPED_PORT`]. The sidecar also keeps its image and the variables
-/// that name its hook and its revision, and the application a `preStop` hook that waits for the sidecar.
+/// Trims a pod to its metadata, status, node, container names and ports, and what dedicated voters inherit. The only
+/// annotations kept are the injection status, the deletion cost, [`AWAITS_DRAIN`] and [`SCRAPED_PORT`]. The sidecar also
+/// keeps its image and a few variables, and the application a `preStop` hook that waits for the sidecar.
 fn slim(pod: &mut Pod) {
     pod.annotations_mut().retain(|key, _| {
         [labels::STATUS, labels::POD_DELETION_COST, AWAITS_DRAIN, SCRAPED_PORT].contains(&key.as_str())
@@ -209,7 +244,7 @@ fn slim(pod: &mut Pod) {
         let slim = |Container { name, ports, image, env, lifecycle, .. }| {
             let (image, mut env) = if name == CONTAINER { (image, env) } else { (None, None) };
             if let Some(env) = &mut env {
-                let needed = [DETERMINISTIC, REVISION_VARIABLE, SERVICE_ACCOUNT];
+                let needed = [DETERMINISTIC, REVISION_VARIABLE, SERVICE_ACCOUNT, STATE_LIMIT];
                 env.retain(|variable| needed.contains(&variable.name.as_str()));
                 env.shrink_to_fit();
             }
@@ -218,15 +253,18 @@ fn slim(pod: &mut Pod) {
         };
         let kept = pod.spec.insert(Default::default());
         kept.node_name = spec.node_name;
+        kept.service_account_name = spec.service_account_name;
+        kept.image_pull_secrets = spec.image_pull_secrets;
+        kept.priority_class_name = spec.priority_class_name;
         kept.containers = spec.containers.into_iter().map(slim).collect();
         kept.init_containers = Some(spec.init_containers.into_iter().flatten().map(slim).collect());
     }
 }
 
-/// The engine that a pod's label names.
-pub(super) fn engine_of(pod: Pod) -> Option<ObjectRef<DecisionEngine>> {
-    let engine = pod.labels().get(labels::ENGINE)?;
-    Some(ObjectRef::new(engine).within(&pod.namespace()?))
+/// The engine that an object's label names.
+pub(super) fn engine_of<K: Resource>(object: &K) -> Option<ObjectRef<DecisionEngine>> {
+    let engine = object.labels().get(labels::ENGINE).or_else(|| object.labels().get(labels::VOTER))?;
+    Some(ObjectRef::new(engine).within(&object.namespace()?))
 }
 
 /// Maps an object to the engines to reconcile. A managed object maps to its owner. Any other maps to the

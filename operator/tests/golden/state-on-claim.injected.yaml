@@ -130,6 +130,7 @@ spec:
   - conditionType: decree.dev/member
   securityContext:
     fsGroup: 65532
+    fsGroupChangePolicy: OnRootMismatch
     runAsNonRoot: true
   volumes:
   - name: state

@@ -32,6 +32,7 @@ use crate::hook::direct_calls::{self, DirectCalls};
 use crate::proposal::{RateLimit, WriteGate};
 use crate::replica::Handle;
 use crate::scale::Scale;
+use crate::snapshot::control_reader::ControlReader;
 use crate::snapshot::kept::Pinning;
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
@@ -58,6 +59,8 @@ pub(crate) struct Features {
     pub(crate) overload: watch::Sender<Option<Overload>>,
     pub(crate) scale: Scale,
     pub(crate) snapshots: Snapshots,
+    /// Runs only in a dedicated voter.
+    pub(crate) control_reader: ControlReader,
     pub(crate) handover: HandoverSlot,
     pub(crate) traffic: Traffic,
     pub(crate) peer_lag: Mutex<PeerLag>,
@@ -83,6 +86,7 @@ impl Features {
             overload: watch::Sender::default(),
             scale: Scale::default(),
             snapshots: Snapshots::default(),
+            control_reader: ControlReader::default(),
             handover: HandoverSlot::default(),
             traffic: Traffic::default(),
             peer_lag: Mutex::default(),
@@ -160,6 +164,9 @@ impl Features {
 
     /// Applies a configuration. A feature whose settings are unchanged keeps its state.
     pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
+        if pod.is_voter {
+            return self.configure_snapshots(pod, document, credentials);
+        }
         let features = &document.features;
         self.write_gate.set_closed(document.read_only);
         // Before the import, which makes the imported entries readable.
@@ -203,11 +210,14 @@ impl Features {
         document: &Document,
         credentials: &FeatureCredentials,
     ) {
-        let configured = document.features.snapshots.clone().zip(document.class(pod.class.as_deref()));
+        let own_class = document.class(pod.class.as_deref()).map(|class| class.name.clone());
+        // To a dedicated voter, every class is another agent's.
+        let class = if pod.is_voter { Some(String::new()) } else { own_class };
+        let configured = document.features.snapshots.clone().zip(class);
         self.snapshots.configure(configured.map(|(configured, class)| snapshot::settings::Settings {
             engine: document.engine.clone(),
             agent: pod.name.clone(),
-            class: class.name.clone(),
+            class: class.clone(),
             classes: document.classes.iter().map(|class| class.name.clone()).collect(),
             stores_log: document.group.is_some(),
             configured,
@@ -217,7 +227,7 @@ impl Features {
             max_replay: document.max_replay_ms.map(Duration::from_millis),
             retention: document.retain_ms.map(Retention::from_millis),
             first_position: credentials.import.first_position.unwrap_or_default(),
-            pinning: pinning(document, &class.name),
+            pinning: pinning(document, &class),
         }));
         self.snapshots.set_skips(&document.skips, &document.unaffected_by_skips);
     }

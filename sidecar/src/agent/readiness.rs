@@ -29,10 +29,7 @@ pub struct ReadinessInputs<'a> {
 /// Failures that affect all agents do not count. If Kafka is unavailable, for example, a ready agent stays
 /// ready and keeps serving local reads.
 pub fn unready(inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
-    let mut troubles = Vec::new();
-    if inputs.phase != Phase::Running {
-        troubles.push(trouble("Draining", "this agent is shutting down"));
-    }
+    let mut troubles = Vec::from_iter(draining(inputs.phase));
     let Some(progress) = inputs.progress else {
         troubles.push(waiting(inputs));
         return troubles;
@@ -43,6 +40,15 @@ pub fn unready(inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
     }
     troubles.dedup();
     troubles
+}
+
+/// Returns the reasons why a dedicated voter is not ready. Its readiness gate tells whether it has caught up.
+pub(crate) fn unready_voter(inputs: ReadinessInputs<'_>, has_log: bool) -> Vec<Trouble> {
+    draining(inputs.phase).into_iter().chain((!has_log).then(|| waiting(inputs))).collect()
+}
+
+fn draining(phase: Phase) -> Option<Trouble> {
+    (phase != Phase::Running).then(|| trouble("Draining", "this agent is shutting down"))
 }
 
 /// Returns why the application must not serve requests: its state is behind the log or unknown.
@@ -66,7 +72,15 @@ pub fn serving_blocker(progress: &Progress) -> Option<Trouble> {
 
 /// Returns all current problems, including those that do not affect readiness.
 pub fn troubles(inputs: ReadinessInputs<'_>, stale_document: Option<&str>) -> Vec<Trouble> {
-    let mut troubles = unready(inputs);
+    with_warnings(unready(inputs), inputs, stale_document)
+}
+
+/// Adds the problems that do not affect readiness to those that do.
+pub(crate) fn with_warnings(
+    mut troubles: Vec<Trouble>,
+    inputs: ReadinessInputs<'_>,
+    stale_document: Option<&str>,
+) -> Vec<Trouble> {
     let mut add = |problem: Trouble| {
         if !troubles.contains(&problem) {
             troubles.push(problem);

@@ -380,9 +380,7 @@ impl RaftLog {
 
     /// Whether this member is a voter in the latest configuration that it knows.
     pub(crate) fn is_voter(&self) -> bool {
-        let metrics = self.node.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.voter_ids().any(|voter| voter == self.id())
+        self.node.is_voter()
     }
 
     /// Waits until this member has been removed from the voters. Cancel safe.

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::{self, Credentials};
-use super::standalone;
+use super::{standalone, stored_skips};
 
 /// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are
 /// unreliable.
@@ -41,6 +41,8 @@ enum Error {
     TooLarge(PathBuf),
     #[error("cannot load the credentials for the sidecar configuration: {0}")]
     Credentials(#[from] credentials::Error),
+    #[error("cannot store the skipped commands in {path}: {source}")]
+    Skips { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
     Document(#[from] document::Error),
 }
@@ -50,16 +52,18 @@ enum Error {
 pub struct Watch {
     path: PathBuf,
     class: Option<String>,
+    /// The state directory, in which a Raft member stores the skips.
+    state: Option<PathBuf>,
     last_read: Option<Result<Files, String>>,
     sender: watch::Sender<State>,
 }
 
 impl Watch {
     /// Creates the watcher and loads the configuration synchronously. `class` is this pod's class, or `None`
-    /// if the engine has only one.
-    pub fn new(path: PathBuf, class: Option<String>) -> (Self, ConfigUpdates) {
+    /// if the engine has only one. With a `state` directory, the configuration also has the skips that are stored there.
+    pub fn new(path: PathBuf, class: Option<String>, state: Option<PathBuf>) -> (Self, ConfigUpdates) {
         let (sender, config_updates) = watch::channel(State::default());
-        let mut watch = Self { path, class, last_read: None, sender };
+        let mut watch = Self { path, class, state, last_read: None, sender };
         watch.reload();
         (watch, config_updates)
     }
@@ -80,8 +84,11 @@ impl Watch {
         if self.last_read.as_ref() == Some(&read) {
             return;
         }
-        let parsed = match &read {
-            Ok(files) => parse(files, self.class.as_deref()).map_err(|error| error.to_string()),
+        let parsed = read.as_ref().map(|files| self.load(files));
+        // The volume may have room again at the next poll.
+        let is_final = !matches!(parsed, Ok(Err(Error::Skips { .. })));
+        let parsed = match parsed {
+            Ok(parsed) => parsed.map_err(|error| error.to_string()),
             Err(error) => Err(error.clone()),
         };
         match parsed {
@@ -96,7 +103,16 @@ impl Watch {
                 self.sender.send_modify(|state| state.trouble = Some(trouble));
             }
         }
-        self.last_read = Some(read);
+        self.last_read = is_final.then_some(read);
+    }
+
+    fn load(&self, files: &Files) -> Result<(Document, Credentials), Error> {
+        let (mut document, credentials) = parse(files, self.class.as_deref())?;
+        if let Some(state) = &self.state {
+            let stored = stored_skips::synchronize(state, &mut document);
+            stored.map_err(|source| Error::Skips { path: state.clone(), source })?;
+        }
+        Ok((document, credentials))
     }
 }
 
@@ -159,7 +175,7 @@ mod tests {
     #[test]
     fn an_invalid_configuration_is_reported_and_the_last_valid_one_is_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut watch, config_updates) = Watch::new(folder.path().to_owned(), None);
+        let (mut watch, config_updates) = Watch::new(folder.path().to_owned(), None, None);
         assert!(config_updates.borrow().current.is_none() && config_updates.borrow().trouble.is_some());
 
         let swap = |text: &str, generation: &str| {
@@ -223,7 +239,8 @@ mod tests {
         let document = format!(r#"{classes}"classes":[{},{}]}}"#, class("x"), class("y"));
         std::fs::write(folder.path().join(document::FILE), document).unwrap();
         std::fs::write(folder.path().join("of-x"), r#"{"Authorization":"a"}"#).unwrap();
-        let load = |class: &str| Watch::new(folder.path().to_owned(), Some(class.into())).1.borrow().clone();
+        let load =
+            |class: &str| Watch::new(folder.path().to_owned(), Some(class.into()), None).1.borrow().clone();
         let state = load("x");
         assert!(state.current.is_some() && state.trouble.is_none(), "{:?}", state.trouble);
         assert_eq!(state.credentials.deliver_headers["authorization"], "a");

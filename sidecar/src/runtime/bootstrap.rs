@@ -42,6 +42,7 @@ mod kafka;
 #[cfg(feature = "pulsar")]
 mod pulsar;
 mod raft;
+mod voter;
 mod wiring;
 
 use backend::OpenBackend;
@@ -72,6 +73,9 @@ pub async fn run(
     publisher: Publisher,
     stop: CancellationToken,
 ) -> Result<(), Error> {
+    if agent.pod().is_voter {
+        return Ok(Box::pin(voter::run(&agent, &locations, publisher, stop)).await?);
+    }
     let found = tokio::select! {
         biased;
         () = stop.cancelled() => return Ok(()),
@@ -94,7 +98,9 @@ pub async fn run(
         Some(Order::Pulsar(_)) => pulsar::open(&agent, publisher, stop.clone()).await,
         #[cfg(not(feature = "pulsar"))]
         Some(Order::Pulsar(_)) => return Err(backend::Error::NoPulsar.into()),
-        Some(Order::Group(_)) => raft::open(&agent, &locations, &*detector, publisher, stop.clone()).await?,
+        Some(Order::Group(_)) => {
+            raft::open(&agent, &locations, Some(&*detector), publisher, stop.clone()).await?
+        }
     };
     let Some(OpenBackend { log, keep: backend_task }) = opened else { return Ok(()) };
     // Opening the backend can take long. Reread the configuration so that newly held commands are not

@@ -75,6 +75,12 @@ impl Snapshots {
         );
     }
 
+    /// The part of [`Self::run`] for a dedicated voter, which stores snapshots but takes none. Runs until dropped.
+    pub(crate) async fn keep_copies(&self) {
+        self.enabled().await;
+        tokio::join!(Box::pin(self.keep_catalog()), Box::pin(self.maintain()));
+    }
+
     async fn keep_catalog(&self) {
         let mut reread_at = Instant::now();
         loop {

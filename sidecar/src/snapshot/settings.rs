@@ -6,6 +6,7 @@ use decree_kafka::Tls;
 use decree_wire::document::snapshots::{AccessKey, S3, Snapshots, Source};
 use decree_wire::position::{EngineName, Position};
 
+use super::catalog::trim_bound;
 use super::kept::Pinning;
 use super::manifest::Manifest;
 use super::retention::Retention;
@@ -70,6 +71,12 @@ impl Settings {
             }
         }
         recent
+    }
+
+    /// The position before which no class needs the log, given `copies` of these snapshots for each. They are ordered
+    /// oldest first.
+    pub(crate) fn purge_bound(&self, snapshots: &[&Manifest], copies: usize) -> Option<Position> {
+        trim_bound(&self.classes, self.recent(snapshots).into_iter(), copies)
     }
 
     /// Whether the class's snapshots drop overwritten commands.

@@ -108,7 +108,7 @@ async fn start_listeners_with_limits(
     limits: Limits,
     injected: Option<(u16, Mode)>,
 ) -> Running {
-    let (watch, config_updates) = Watch::new(folder.path().join("document.json"), Some("a".into()));
+    let (watch, config_updates) = Watch::new(folder.path().join("document.json"), Some("a".into()), None);
     let pod = Pod {
         name: "a-0".into(),
         uid: "u".into(),
@@ -126,6 +126,7 @@ async fn start_listeners_with_limits(
         grace_seconds: 30,
         linger_seconds: 0,
         ip: "127.0.0.1".into(),
+        is_voter: false,
     };
     let agent = Agent::new(pod, config_updates, Metrics::default(), BufferPool::default());
     let stop = CancellationToken::new();

@@ -23,6 +23,40 @@ pub struct Skips {
     pub skipped: Vec<Place>,
 }
 
+/// The permanent part of the skip state, which each member of a group also stores beside its log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SkipRecord {
+    /// See [`Skips::skipped`].
+    pub skipped: Vec<Place>,
+    /// The classes that do not receive those commands.
+    pub unaffected: UnaffectedClasses,
+}
+
+impl SkipRecord {
+    /// Returns whether nothing is skipped.
+    pub fn is_empty(&self) -> bool {
+        self.skipped.is_empty()
+    }
+
+    /// Adds the skips of `other`.
+    pub fn merge(&mut self, other: &Self) {
+        for place in &other.skipped {
+            if !self.skipped.contains(place) {
+                self.skipped.push(place.clone());
+            }
+        }
+        self.unaffected.extend(&other.unaffected);
+    }
+
+    /// Returns whether merging `other` would add nothing.
+    pub fn includes(&self, other: &Self) -> bool {
+        let mut merged = self.clone();
+        merged.merge(other);
+        merged == *self
+    }
+}
+
 /// Identifies a command by epoch and position. A recreated topic reuses positions. A later epoch of a group's
 /// log has either the same command at that position or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +109,15 @@ impl UnaffectedClasses {
     pub fn insert(&mut self, class: &str, place: &Place) {
         if !self.contains(class, place) {
             self.0.entry(class.to_owned()).or_default().push(place.clone());
+        }
+    }
+
+    /// Adds everything that `other` has recorded.
+    pub fn extend(&mut self, other: &Self) {
+        for (class, places) in &other.0 {
+            for place in places {
+                self.insert(class, place);
+            }
         }
     }
 

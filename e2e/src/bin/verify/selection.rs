@@ -37,6 +37,8 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::group::three_pods_become_three_voters",
     "guarantees::group_kafka::a_python_client_proposes_and_reads",
     "serial::failover::",
+    // Dedicated voters keep the log of a Deployment
+    "guarantees::voters::no_write_is_lost",
     // Snapshots in S3, and the log archive's upload, seal and restore
     "guarantees::snapshots::total_loss::scaling_to_zero",
     // A new revision takes over under traffic, and is rolled back

@@ -39,6 +39,7 @@ fn a_group_is_inspected_and_mistakes_are_diagnosed() -> Result<()> {
         let status = cli.json(&["status", ENGINE])?.remove(0);
         ensure!(status["snapshots"][0]["position"] == snapshot["position"], "{status}");
         ensure!(count_role(&status, "Learner") == AGENTS, "{status}");
+        ensure!(status["leader"].as_str().is_some_and(|pod| pod.starts_with("decree-raft-")), "{status}");
         for (command, expected) in [("skip", "nothing to skip"), ("recover", "no loss to accept")] {
             let run = cli.run(&[command, ENGINE, "--yes"], "")?;
             ensure!(run.code == Some(1) && run.stderr.contains(expected), "{run:?}");

@@ -30,8 +30,26 @@ const MAX_READS_PER_REMOVAL: usize = 10;
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn a_class_scales_to_thirty_pods_and_back_without_a_failed_write() -> Result<()> {
+    scale_under_load(Workload::StatefulSet)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_deployment_scales_to_thirty_pods_and_back_without_a_change_of_voters() -> Result<()> {
+    scale_under_load(Workload::Deployment)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Workload {
+    /// Its pods have claims, and vote.
+    StatefulSet,
+    /// The group has dedicated voters.
+    Deployment,
+}
+
+fn scale_under_load(workload: Workload) -> Result<()> {
     repair::in_namespace("scaling", |namespace| {
-        let service = start(namespace)?;
+        let service = start(namespace, workload)?;
         // Without retries, a single failed attempt fails the test.
         let posting = Posting {
             service: &service,
@@ -43,7 +61,7 @@ fn a_class_scales_to_thirty_pods_and_back_without_a_failed_write() -> Result<()>
         };
         let (removal, posted) = posting.during(|tally| {
             tally.wait_more(2 * SNAPSHOT_COMMANDS + 20, 2 * TIMEOUT)?;
-            scale(namespace, (VOTERS..=MOST).step_by(STEP).skip(1))?;
+            scale(namespace, workload, (VOTERS..=MOST).step_by(STEP).skip(1))?;
             let agents = namespace.wait_agents(ENGINE, MOST, TIMEOUT)?;
             let steady = Timestamp::now();
             tally.wait_more(SNAPSHOT_COMMANDS, 2 * TIMEOUT)?;
@@ -55,7 +73,7 @@ fn a_class_scales_to_thirty_pods_and_back_without_a_failed_write() -> Result<()>
                     Ok(tokens(agent)?.starts_with(&expected).then_some(()))
                 })?;
             }
-            let removal = scale(namespace, (VOTERS..MOST).step_by(STEP).rev())?;
+            let removal = scale(namespace, workload, (VOTERS..MOST).step_by(STEP).rev())?;
             tally.wait_more(20, TIMEOUT)?;
             Ok(removal)
         })?;
@@ -77,13 +95,15 @@ fn a_class_scales_to_thirty_pods_and_back_without_a_failed_write() -> Result<()>
     })
 }
 
-/// Starts a StatefulSet with a volume for each sidecar, as `decree init` writes it.
-fn start(namespace: &Namespace) -> Result<Client> {
+fn start(namespace: &Namespace, workload: Workload) -> Result<Client> {
     let mut engine = manifests::grouped_counter_engine(namespace.cluster(), ENGINE);
-    engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
     engine["spec"]["snapshots"] = json!({"everyCommands": SNAPSHOT_COMMANDS});
     engine["spec"]["agents"][0]["snapshot"] = manifests::counter_endpoints();
-    let pods = manifests::persistent_counters(ENGINE, VOTERS, VOLUME);
+    let mut pods = manifests::counters(ENGINE, VOTERS);
+    if workload == Workload::StatefulSet {
+        engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
+        pods = manifests::persistent(pods, VOLUME);
+    }
     let mut group = manifests::group(ENGINE, VOTERS);
     // The leader gets no more of the machine than each of the other 59 containers.
     group["spec"]["electionTimeout"] = json!("5s");
@@ -91,28 +111,39 @@ fn start(namespace: &Namespace) -> Result<Client> {
     for manifest in [group, engine, pods] {
         namespace.apply(&manifest.to_string())?;
     }
-    namespace.make_volumes_writable(VOTERS)?;
     namespace.wait_group(ENGINE, VOTERS, VOTERS, SCALING_TIMEOUT)?;
     Ok(Client::with_timeout(format!("http://{}", namespace.service_address(ENGINE)?), TIMEOUT))
 }
 
 /// Gives the group each of these numbers of pods in turn, and returns the operator's requests meanwhile.
-fn scale(namespace: &Namespace, sizes: impl Iterator<Item = usize>) -> Result<BTreeMap<String, usize>> {
+fn scale(
+    namespace: &Namespace,
+    workload: Workload,
+    sizes: impl Iterator<Item = usize>,
+) -> Result<BTreeMap<String, usize>> {
     let since = Timestamp::now();
     let started = Instant::now();
     let mut pods = namespace.agent_pods(ENGINE)?.len();
+    let before = voter_ids(namespace)?;
     for size in sizes {
-        namespace.scale(&format!("statefulset/{ENGINE}"), size)?;
-        if size > pods {
-            namespace.make_volumes_writable(size)?;
-        }
+        namespace.scale(&format!("{workload:?}/{ENGINE}"), size)?;
         namespace.wait_group(ENGINE, size, VOTERS, SCALING_TIMEOUT)?;
+        ensure!(
+            workload == Workload::StatefulSet || voter_ids(namespace)? == before,
+            "the voters have changed"
+        );
         pods = size;
     }
     let requests = operator_requests(namespace, since)?;
     let total: usize = requests.values().sum();
     println!("to {pods} pods in {:.0?}, with {total} requests: {requests:?}", started.elapsed());
     Ok(requests)
+}
+
+fn voter_ids(namespace: &Namespace) -> Result<Vec<Value>> {
+    let members = namespace.get_json("consensusgroup", ENGINE)?["status"]["members"].take();
+    let voters = members.as_array().into_iter().flatten().filter(|member| member["role"] == "Voter");
+    Ok(voters.map(|member| member["id"].clone()).collect())
 }
 
 /// Counts the operator's API requests in the namespace, by verb and resource.

@@ -7,6 +7,7 @@ mod levels;
 mod rolling;
 mod stored_data;
 mod subscriptions;
+mod voters;
 
 use std::time::Duration;
 

@@ -39,7 +39,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// the log's first settings, or if the snapshot of the last handover or resync is lost. The error then says
 /// what to do.
 ///
-/// Further lines cover paced intervals, imports, read-only mode, subscriptions, handovers and resyncs. With
+/// Further lines cover a leader that is no agent, paced intervals, imports, read-only mode, subscriptions, handovers and resyncs. With
 /// handovers, the column `REVISION` (`rollout` in JSON) marks each agent as `Active`, `Standby`, `Incoming` or
 /// `Retired`.
 ///
@@ -69,6 +69,9 @@ struct Report {
     backend: &'static str,
     digests: Digests,
     agents: Vec<AgentReport>,
+    /// The pod of the group's leader, if that is a dedicated voter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader: Option<String>,
     snapshots: Vec<Snapshot>,
     /// The intervals that pacing has lengthened, by class.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -145,6 +148,7 @@ fn report(engine: Engine, output: Output) -> Report {
         backend: engine.backend,
         digests: engine.digests,
         agents: engine.agents.iter().map(agent_report).collect(),
+        leader: engine.leader.filter(|leader| engine.agents.iter().all(|agent| agent.name != *leader)),
         snapshots: engine.snapshots,
         paced: paced_classes(&engine.agents),
         restorable_from: (engine.agents.iter())
@@ -210,7 +214,13 @@ fn describe(report: &Report) -> String {
     );
     text += &report.health;
     text += &agent_table(agents);
-    text += if snapshots.is_empty() { "\nLast snapshot: none\n" } else { "\n" };
+    text += "\n";
+    if let Some(leader) = &report.leader {
+        text += &format!("Leader: {leader}\n");
+    }
+    if snapshots.is_empty() {
+        text += "Last snapshot: none\n";
+    }
     for Snapshot { class, position, bytes, time } in snapshots {
         text += &format!("Last snapshot of {class}: position {position}, {bytes} bytes, taken at {time}\n");
     }

@@ -13,7 +13,7 @@ use kube::ResourceExt;
 
 use super::injection::Injection;
 use super::liveness::LivenessMode;
-use super::sidecar::restore_resources;
+use super::sidecar::{Sidecar, restore_resources};
 use super::snapshot_volume::SnapshotVolume;
 use super::volumes;
 use crate::model::mesh;
@@ -23,6 +23,9 @@ pub(crate) const MESH: [&str; 2] = mesh::PROXIES;
 
 /// OpenShift sets this before it calls the webhook, to the SecurityContextConstraints that admit the pod.
 const OPENSHIFT_CONSTRAINTS: &str = "openshift.io/scc";
+
+const HEALTH_PORT: &str = "decree-health";
+const PEERS_PORT: &str = "decree-peers";
 
 /// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
 pub(crate) fn sidecar_index(pod: &Pod) -> usize {
@@ -36,24 +39,45 @@ pub fn container(injection: &Injection) -> Container {
     let mut mounts = volumes::of_sidecar(injection.member, injection.sidecar.volume.as_deref());
     mounts.extend(injection.snapshot_volume.as_ref().map(SnapshotVolume::mount));
     Container {
-        name: pod::CONTAINER.to_owned(),
-        image: Some(injection.sidecar.image.clone()),
-        image_pull_policy: Some(injection.sidecar.pull_policy.clone()),
         restart_policy: Some("Always".to_owned()),
         env: Some(environment(injection)),
         ports: Some(ports(injection)),
-        resources: Some(injection.sidecar.resources.clone()),
+        lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop()), ..Lifecycle::default() }),
+        security_context: Some(security_context(injection)),
+        volume_mounts: Some(mounts),
+        ..base(&injection.sidecar)
+    }
+}
+
+/// Builds the only container of a dedicated voter. It meets the `restricted` Pod Security Standard.
+pub(crate) fn voter(sidecar: &Sidecar) -> Container {
+    let mut variables = identity();
+    variables.extend(sidecar.env.iter().map(|variable| literal(&variable.name, &variable.value)));
+    Container {
+        args: Some(vec![pod::VOTE.to_owned()]),
+        env: Some(variables),
+        ports: Some(vec![exposed(HEALTH_PORT, port::HEALTH), exposed(PEERS_PORT, port::PEERS)]),
+        security_context: Some(restricted(sidecar.user)),
+        volume_mounts: Some(volumes::of_sidecar(true, sidecar.volume.as_deref())),
+        ..base(sidecar)
+    }
+}
+
+/// What a sidecar and a dedicated voter have in common.
+fn base(sidecar: &Sidecar) -> Container {
+    Container {
+        name: pod::CONTAINER.to_owned(),
+        image: Some(sidecar.image.clone()),
+        image_pull_policy: Some(sidecar.pull_policy.clone()),
+        resources: Some(sidecar.resources.clone()),
         startup_probe: Some(startup_probe()),
         // The threshold is generous because a mesh proxy may serve this probe, and may still be waiting for
         // earlier containers' images. A restart at that point is harmless, and a hung sidecar must not hang
         // for long.
         liveness_probe: Some(Probe { failure_threshold: Some(6), ..probe("/livez", 10) }),
         readiness_probe: Some(Probe { failure_threshold: Some(2), ..probe("/readyz", 1) }),
-        lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop()), ..Lifecycle::default() }),
-        security_context: Some(security_context(injection)),
         // Puts the error of a sidecar that cannot start into the pod's status.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
-        volume_mounts: Some(mounts),
         ..Container::default()
     }
 }
@@ -100,22 +124,28 @@ pub(super) fn may_forbid_seccomp(pod: &Pod, injection: &Injection) -> bool {
 }
 
 fn ports(injection: &Injection) -> Vec<ContainerPort> {
-    let peers = injection.member.then(|| exposed("decree-peers", port::PEERS));
+    let peers = injection.member.then(|| exposed(PEERS_PORT, port::PEERS));
     let proxy = injection.names_proxy_port.then(|| exposed(port::REPLICATE_NAME, port::REPLICATE));
-    [Some(exposed("decree-health", port::HEALTH)), proxy, peers].into_iter().flatten().collect()
+    [Some(exposed(HEALTH_PORT, port::HEALTH)), proxy, peers].into_iter().flatten().collect()
 }
 
-fn environment(injection: &Injection) -> Vec<EnvVar> {
-    let mut variables = vec![
+fn identity() -> Vec<EnvVar> {
+    vec![
         from_field(env::POD, "metadata.name"),
         from_field(env::UID, "metadata.uid"),
         from_field(env::NAMESPACE, "metadata.namespace"),
         from_field(env::IP, "status.podIP"),
+    ]
+}
+
+fn environment(injection: &Injection) -> Vec<EnvVar> {
+    let mut variables = identity();
+    variables.extend([
         literal(env::CLASS, &injection.class),
         literal(env::APP_PORT, &injection.pinned.port.to_string()),
         literal(env::VERSION, &injection.version.to_string()),
         literal(env::RESTART, injection.guard.restart().as_str()),
-    ];
+    ]);
     if let Some(path) = &injection.pinned.path {
         variables.push(literal(env::APPLY_PATH, path));
     }

@@ -15,8 +15,10 @@ const LEADER: &str = "101";
 /// The annotations to write, as pod name and value. A user-defined value is never overwritten.
 pub fn costs(view: &View<'_>, queried_pods: &[QueriedPod]) -> Vec<(String, &'static str)> {
     let voters = view.voters();
-    let wanted =
-        queried_pods.iter().filter(|queried| !pods::is_terminating(&queried.pod)).filter_map(|queried| {
+    let wanted = queried_pods
+        .iter()
+        .filter(|queried| !pods::is_terminating(&queried.pod) && !pods::is_voter(&queried.pod))
+        .filter_map(|queried| {
             let id = queried.answer.as_ref()?.id;
             let other = || if voters.contains(&id) { VOTER } else { LEARNER };
             let cost = if id == view.leader.id { LEADER } else { other() };

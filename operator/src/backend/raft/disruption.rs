@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use decree_crds::ConsensusGroup;
-use decree_crds::group::status::{ConsensusGroupStatus, MemberStatus};
+use decree_crds::group::status::{ConsensusGroupStatus, MemberStatus, Role};
 
 use crate::backend::raft::durability;
+use crate::backend::raft::voter_set::VoterSet;
 use crate::model::conditions::Alert;
 
 /// A group's disruption allowance.
@@ -31,9 +32,21 @@ impl DisruptionAllowance {
         let status = group.status.as_ref().unwrap_or(&none);
         let voters = usize::try_from(group.spec.voters).unwrap_or(1);
         let counts = |member: &&MemberStatus| member.claim.is_some() || !terminating.contains(&member.pod);
-        let members = status.members.iter().filter(counts).count();
+        let members = agent_members(status).filter(counts).count();
         allowance_for(voters, members, durability::log_outlives_pods(&group.spec, status, kafka))
     }
+}
+
+/// Whether only dedicated voters vote, so that the log does not depend on any agent.
+pub(crate) fn has_only_dedicated_voters(group: &ConsensusGroup) -> bool {
+    let status = group.status.as_ref().filter(|status| status.dedicated_voters);
+    status.is_some_and(|status| agent_members(status).all(|member| member.role == Role::Learner))
+}
+
+/// The members that are not dedicated voters, which have their own budget.
+fn agent_members(status: &ConsensusGroupStatus) -> impl Iterator<Item = &MemberStatus> {
+    let voter_set = status.engine.as_ref().map(|engine| VoterSet::of(&engine.name)).unwrap_or_default();
+    status.members.iter().filter(move |member| !voter_set.contains(&member.pod))
 }
 
 /// The allowance for the desired number of `voters` and the actual number of `members`.
@@ -63,8 +76,8 @@ pub(crate) fn drains_blocked(
         reason: "DrainsBlocked",
         message: format!(
             "PodDisruptionBudget {budget} blocks node drains: with {wanted} {pods} on ephemeral storage, \
-             the group cannot spare any. Run at least three agents, give each sidecar a persistent volume \
-             (spec.sidecar.volume), or create a new group with durability: Published."
+             the group cannot spare any. Run at least three agents, or let the group move to dedicated voters \
+             by removing spec.storage.ephemeral."
         ),
     })
 }

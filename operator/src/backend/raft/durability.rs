@@ -12,7 +12,7 @@ use crate::model::conditions::{Alert, Problem};
 
 /// The durability for a group that starts now.
 ///
-/// The default is `Published` if all disks are ephemeral and the group can recover from its decisions topic.
+/// The default is `Published` if no application pod has a claim and the group can recover from its decisions topic.
 /// If Kafka is used only for ingest, the default stays `Quorum`, because a Kafka outage would otherwise block
 /// every acknowledgment.
 ///
@@ -29,6 +29,7 @@ pub fn resolve(spec: &ConsensusGroupSpec, kafka: bool, pods: &[QueriedPod]) -> R
                 .to_owned(),
         )),
         None => {
+            // A dedicated voter has no injection status.
             let has_claim = |queried: &QueriedPod| {
                 Status::of(&queried.pod).is_some_and(|status| status.claim.is_some())
             };

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use decree_wire::ancestor;
+use decree_wire::document::skips::SkipRecord;
 use decree_wire::group::{Durability, Genesis, MemberId};
 use decree_wire::member::{Found, Member, Place, Surveyed};
 use decree_wire::position::{Incarnation, Position};
@@ -10,6 +12,19 @@ use decree_wire::snapshot::Archived;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::backend::raft::name::GroupName;
+use crate::backend::raft::voter_set::VoterSet;
+
+/// Which pods vote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Voting {
+    /// The application's pods.
+    #[default]
+    Pods,
+    /// The application's pods, until all dedicated voters have caught up.
+    Moving,
+    /// The dedicated voters. They replace any other voter.
+    Dedicated,
+}
 
 /// Everything that the planner knows about a group.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +33,12 @@ pub struct Facts {
     pub name: GroupName,
     /// `spec.voters`.
     pub voters: usize,
+    /// Which pods vote.
+    pub voting: Voting,
+    /// The names of the dedicated voters.
+    pub voter_set: VoterSet,
+    /// The number of pods that the dedicated voters need.
+    pub voter_pods: usize,
     /// `spec.electionTimeout`.
     pub election_timeout: Duration,
     /// The durability for a group that starts now, or that restarts from its decisions topic alone.
@@ -61,7 +82,7 @@ pub struct Facts {
     pub decisions: Option<DecisionsTopic>,
     /// The copy of the log in S3.
     pub archive: Archive,
-    /// The engine's pods that are not in a terminal phase.
+    /// The engine's pods and dedicated voters that are not in a terminal phase.
     pub pods: Vec<Pod>,
     /// An unused incarnation id for a new epoch, generated for this round.
     pub fresh: Incarnation,
@@ -87,6 +108,43 @@ impl Facts {
             Durability::Quorum if genesis.first == MemberId::UNKNOWN => self.durability,
             inherited => inherited,
         }
+    }
+
+    /// Whether the pod is one of the first `spec.voters` dedicated voters.
+    pub(crate) fn is_wanted_voter(&self, pod: &str) -> bool {
+        self.voter_set.ordinal(pod).is_some_and(|ordinal| ordinal < self.voters)
+    }
+
+    /// Whether every dedicated voter responds, and could lead.
+    pub(crate) fn are_voters_started(&self) -> bool {
+        let is_staying_voter = |pod: &&Pod| {
+            !pod.ending && self.voter_set.ordinal(&pod.name).is_some_and(|ordinal| ordinal < self.voter_pods)
+        };
+        self.pods.iter().filter(is_staying_voter).filter(|pod| pod.can_lead()).count() >= self.voter_pods
+    }
+
+    /// Whether the pod may start an epoch for which it has no log yet, and so become its only voter.
+    pub(crate) fn may_start_epoch(&self, pod: &Pod) -> bool {
+        let is_agent = !self.voter_set.contains(&pod.name);
+        let is_able_voter = self.is_wanted_voter(&pod.name) && pod.can_lead();
+        match self.voting {
+            Voting::Pods => is_agent,
+            Voting::Moving => is_agent || is_able_voter,
+            Voting::Dedicated => is_able_voter,
+        }
+    }
+
+    /// The skips in this log that any member has stored. The engine's own record may have been deleted with it.
+    pub(crate) fn skips(&self, genesis: &Genesis) -> SkipRecord {
+        let mut record = SkipRecord::default();
+        for response in self.pods.iter().filter_map(|pod| pod.answer.as_ref()) {
+            record.merge(&response.skips);
+        }
+        record.skipped.retain(|place| {
+            place.log == *ancestor::epoch_at(&genesis.incarnation, &genesis.ancestors, place.position)
+        });
+        record.unaffected.retain(&record.skipped);
+        record
     }
 
     /// The highest position known to have been assigned.
@@ -166,4 +224,11 @@ pub struct Pod {
     pub claim: Option<String>,
     /// The member state that the sidecar reported, or `None` if it did not respond in this round.
     pub answer: Option<Member>,
+}
+
+impl Pod {
+    /// Whether the sidecar responds, and has the access to the bucket and the topics that a leader needs.
+    pub(crate) fn can_lead(&self) -> bool {
+        self.answer.as_ref().is_some_and(|response| response.cannot_lead.is_none())
+    }
 }

@@ -67,7 +67,7 @@ pub fn plan(facts: &Facts) -> Plan {
 fn with_leader(view: &View<'_>, genesis: &Genesis) -> Plan {
     let mut plan = Plan {
         alerts: quorum::below_voters(view),
-        joins: change::joins(view),
+        joins: change::joins(view, genesis),
         renews: recover::members_to_reset(view, genesis),
         tells: addresses::address_updates(view.facts, genesis, |id| view.is_reachable(id)),
         ..Plan::default()

@@ -8,6 +8,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
 use super::client::Agent;
+use super::voter_set;
+use crate::admission::inject::metadata::Status;
+use crate::kubernetes::pods;
 
 /// A pod and the member state that its sidecar reported.
 #[derive(Clone, Debug)]
@@ -45,10 +48,16 @@ pub fn agent(pod: &Pod, engine: &str) -> Option<Agent> {
     })
 }
 
+/// The PersistentVolumeClaim that holds the member's log, or `None` if the log is deleted with the pod.
+pub fn claim(pod: &Pod) -> Option<String> {
+    if pods::is_voter(pod) { Some(voter_set::claim(&pod.name_any())) } else { Status::of(pod)?.claim }
+}
+
 /// Whether the sidecar has started at least once, so that its disk may hold data.
 pub fn has_started(pod: &Pod) -> bool {
-    let containers = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());
-    let sidecar = containers.unwrap_or_default().iter().find(|container| container.name == CONTAINER);
+    let lists =
+        pod.status.iter().flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
+    let sidecar = lists.flatten().flatten().find(|container| container.name == CONTAINER);
     sidecar.is_some_and(|sidecar| {
         let has_run = |state: &k8s_openapi::api::core::v1::ContainerState| {
             state.running.is_some() || state.terminated.is_some()

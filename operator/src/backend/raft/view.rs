@@ -6,7 +6,7 @@ use std::time::Duration;
 use decree_wire::group::{Genesis, MemberId};
 use decree_wire::member::{Leads, Member, Membership, Place, Role};
 
-use super::facts::{Facts, Pod};
+use super::facts::{Facts, Pod, Voting};
 
 /// A member at most this many entries behind the commit index counts as caught up, because replication
 /// outpaces new entries.
@@ -157,6 +157,44 @@ impl<'a> View<'a> {
     /// leader, and has caught up.
     pub(crate) fn is_promotable(&self, id: MemberId) -> bool {
         self.health(id) == Health::Well && self.is_reachable(id) && self.is_caught_up(id)
+    }
+
+    /// Whether the dedicated voters should vote now. During a move, that waits until all of them can, so that a group whose
+    /// new voters fail stays as it is.
+    fn is_dedicated(&self) -> bool {
+        let is_ready = |pod: &&Pod| {
+            let id = pod.answer.as_ref().map(|response| response.id);
+            self.facts.is_wanted_voter(&pod.name)
+                && pod.can_lead()
+                && id.is_some_and(|id| self.is_promotable(id))
+        };
+        match self.facts.voting {
+            Voting::Pods => false,
+            Voting::Moving => self.facts.pods.iter().filter(is_ready).count() >= self.facts.voters,
+            Voting::Dedicated => true,
+        }
+    }
+
+    /// Whether the pod is of the kind that should vote.
+    pub(crate) fn may_vote(&self, pod: &str) -> bool {
+        if self.is_dedicated() {
+            self.facts.is_wanted_voter(pod)
+        } else {
+            !self.facts.voter_set.contains(pod)
+        }
+    }
+
+    /// Like [`Self::may_vote`], for a member.
+    pub(crate) fn is_eligible(&self, id: MemberId) -> bool {
+        self.place(id).is_some_and(|place| self.may_vote(&place.pod))
+    }
+
+    /// Whether the member should vote, can be promoted now, and could lead.
+    pub(crate) fn is_candidate(&self, id: MemberId) -> bool {
+        let is_member = |pod: &&Pod| pod.answer.as_ref().is_some_and(|response| response.id == id);
+        self.is_eligible(id)
+            && self.is_promotable(id)
+            && self.facts.pods.iter().find(is_member).is_some_and(Pod::can_lead)
     }
 
     /// Whether a voter contributes to the quorum: it is not terminating, responds to the leader and has

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use decree_wire::document::skips::SkipRecord;
 use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::Incarnation;
 use parking_lot::Mutex;
@@ -27,6 +28,10 @@ struct CacheEntry {
     survey: Option<(Incarnation, Instant, Option<Surveyed>)>,
     /// The last decisions topic lookup: group UID, topic, result and time.
     decisions: Option<(String, String, Result<Found, String>, Instant)>,
+    /// The skips that the members have stored.
+    skips: SkipRecord,
+    /// Since when the dedicated voters have had obstacles.
+    obstacle_since: Option<Instant>,
 }
 
 /// What is known about the entries that an epoch published.
@@ -115,6 +120,24 @@ impl GroupCache {
         now: Instant,
     ) {
         self.0.lock().entry(name.clone()).or_default().decisions = Some((uid, topic, found, now));
+    }
+
+    /// The skips that the members reported last.
+    pub(crate) fn skips(&self, name: &GroupName) -> SkipRecord {
+        self.0.lock().get(name).map(|entry| entry.skips.clone()).unwrap_or_default()
+    }
+
+    /// Records the members' skips, and returns whether they have changed.
+    pub(crate) fn record_skips(&self, name: &GroupName, skips: &SkipRecord) -> bool {
+        std::mem::replace(&mut self.0.lock().entry(name.clone()).or_default().skips, skips.clone()) != *skips
+    }
+
+    /// Records whether the dedicated voters have an obstacle, and returns for how long they have had any.
+    pub(crate) fn track_obstacle(&self, name: &GroupName, has_obstacle: bool, now: Instant) -> Duration {
+        let mut entries = self.0.lock();
+        let since = &mut entries.entry(name.clone()).or_default().obstacle_since;
+        *since = has_obstacle.then(|| since.unwrap_or(now));
+        since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
     /// Drops the cached topic state, because the group has a leader that may publish more.

@@ -45,11 +45,13 @@ pub async fn apply(engine: &Engine, plan: &Plan, fetched: &Fetched, context: &Co
 fn monitor_heartbeats(engine: &Engine, Round { name, plan, fetched, context }: Round<'_>) {
     let Some(settings) = &plan.follow else { return };
     let expected: Vec<ExpectedPod> = agents(&fetched.pods).map(|pod| expected(engine, pod)).collect();
-    if expected.is_empty() && fetched.view == View::default() {
+    let voters: Vec<ExpectedPod> = agents(&fetched.voters).map(expected_voter).collect();
+    if expected.is_empty() && voters.is_empty() && fetched.view == View::default() {
         // There are no agents to monitor and no state about earlier ones.
         context.heartbeats.forget(name);
     } else {
         context.heartbeats.monitor(name, settings.clone(), expected, Instant::now());
+        context.heartbeats.expect_voters(name, voters, Instant::now());
     }
 }
 
@@ -99,7 +101,7 @@ async fn write_objects<'a>(engine: &Engine, round: Round<'a>, applied: &mut Appl
 /// Prompts kubelets to refresh the agents' mounted Secret now. Failures are harmless: the kubelet's periodic
 /// sync does the same within a minute or two.
 async fn refresh_mounts(engine: &Engine, fetched: &Fetched, context: &Context) {
-    let request = agents(&fetched.pods).map(|pod| async move {
+    let request = agents(&fetched.pods).chain(agents(&fetched.voters)).map(|pod| async move {
         let name = pod.name_any();
         let uid = pod.uid().unwrap_or_default();
         let request = context.evictor.refresh_volumes(&engine.name.namespace, &name, &uid, fetched.now).await;
@@ -133,6 +135,11 @@ async fn mark_settings_in_doubt(
     }
     let written = status(&engine.name, &fetched.object, &marked, context).await;
     written.map_err(|error| Problem::transient("ApplyFailed", format!("Failed to write the status: {error}")))
+}
+
+fn expected_voter(pod: &Pod) -> ExpectedPod {
+    let uid = pod.uid().unwrap_or_default();
+    ExpectedPod { uid, pod: pod.name_any(), class: String::new(), image: None, runs: true }
 }
 
 fn expected(engine: &Engine, pod: &Pod) -> ExpectedPod {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use decree_crds::group::status::ConsensusGroupStatus;
 use decree_crds::{ConsensusGroup, ConsensusGroupSpec};
 use decree_wire::document::group::Group;
+use decree_wire::document::skips::SkipRecord;
 use decree_wire::group::Genesis;
 use decree_wire::member::Scanned;
 use decree_wire::position::EngineName;
@@ -15,6 +16,7 @@ use kube::runtime::reflector::ObjectRef;
 use crate::backend::log::Scan;
 use crate::backend::raft::client::Agent;
 use crate::backend::raft::genesis;
+use crate::backend::raft::name::GroupName;
 use crate::backend::raft::pod;
 use crate::controller::context::Context;
 use crate::pki::{secret, webhook};
@@ -37,6 +39,8 @@ pub struct GroupView {
     pub issuer: String,
     /// The PEM CA bundle for peer certificates, once a CA exists.
     pub authorities: Option<String>,
+    /// The skips that the members have stored beside the log.
+    pub skips: SkipRecord,
 }
 
 impl GroupView {
@@ -75,6 +79,9 @@ pub(crate) fn group_view(
         first,
         issuer: context.certs.address(),
         authorities: None,
+        skips: context
+            .group_cache()
+            .skips(&GroupName { namespace: engine.namespace.clone(), name: group.into() }),
         object,
     }
 }

@@ -16,7 +16,7 @@ use crate::backend::log;
 use crate::controller::api;
 use crate::controller::cache::sidecar_configs;
 use crate::controller::context::Context;
-use crate::kubernetes::{client, evictor};
+use crate::kubernetes::{client, evictor, pods};
 use crate::model::credentials::Credentials;
 use crate::model::{local_api, pulsar, secrets};
 use crate::resources::{self, revoked};
@@ -60,7 +60,7 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     if is_new {
         context.documents.forget(name);
     }
-    let (secret, pods) = secret_and_pods(name, &object, context).await?;
+    let SecretAndPods { secret, pods, voters } = secret_and_pods(name, &object, context).await?;
     let acl_error = context.rights.last_error(name);
     let refresh = is_new
         || context.engine_cache().has_credential_error(name)
@@ -70,6 +70,7 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     let mut fetched = Fetched {
         cluster,
         pods,
+        voters,
         secret,
         services,
         credentials,
@@ -85,21 +86,33 @@ pub async fn fetch(name: &EngineName, context: &Context) -> Result<Option<Fetche
     Ok(Some(fetched))
 }
 
+struct SecretAndPods {
+    secret: Option<Secret>,
+    pods: Vec<Arc<Pod>>,
+    voters: Vec<Arc<Pod>>,
+}
+
 /// Reads the sidecar configuration Secret and the engine's pods. Each decides how current the other must be.
 async fn secret_and_pods(
     name: &EngineName,
     object: &DecisionEngine,
     context: &Context,
-) -> Result<(Option<Secret>, Vec<Arc<Pod>>), Error> {
-    let mut pods = context.stores.pods.state_filter(|pod| belongs_to(pod, name));
+) -> Result<SecretAndPods, Error> {
+    let mut pods = context.stores.pods.state_filter(|pod| belongs_to(pod, labels::ENGINE, name));
+    let mut voters = context.stores.voters.state_filter(|pod| belongs_to(pod, labels::VOTER, name));
     let secret =
         context.documents.get(&context.client, name, sidecar_configs::is_needed(&pods), Instant::now());
     let secret =
         secret.await.map_err(|source| Error::Api { what: "the Secret", engine: name.clone(), source })?;
-    if needs_complete_pod_list(object, secret.as_ref(), &pods) {
-        pods = context.evictor.pods(name).await.map_err(|source| Error::Pods(name.clone(), source))?;
+    if needs_complete_pod_list(object, secret.as_ref(), &[pods.as_slice(), &voters].concat()) {
+        let failed = |source| Error::Pods(name.clone(), source);
+        pods = context.evictor.pods(name).await.map_err(failed)?;
+        if object.spec.consensus_group.is_some() {
+            voters = context.evictor.voters(name).await.map_err(failed)?;
+        }
     }
-    Ok((secret, pods))
+    voters.retain(|pod| pods::is_voter(pod));
+    Ok(SecretAndPods { secret, pods, voters })
 }
 
 /// Resolves the Secrets that the spec references. Set `refresh` to bypass the cache.
@@ -148,9 +161,8 @@ async fn cluster(context: &Context) -> Result<String, kube::Error> {
     context.cluster.get_or_try_init(|| client::uid(&context.client)).await.cloned()
 }
 
-fn belongs_to(pod: &Pod, name: &EngineName) -> bool {
-    pod.metadata.namespace.as_deref() == Some(&name.namespace)
-        && pod.labels().get(labels::ENGINE) == Some(&name.name)
+fn belongs_to(pod: &Pod, label: &str, name: &EngineName) -> bool {
+    pod.metadata.namespace.as_deref() == Some(&name.namespace) && pod.labels().get(label) == Some(&name.name)
 }
 
 async fn services(

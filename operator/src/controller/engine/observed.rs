@@ -25,6 +25,8 @@ pub struct Fetched {
     pub cluster: String,
     /// The engine's pods.
     pub pods: Vec<Arc<Pod>>,
+    /// The pods of the group's dedicated voters.
+    pub voters: Vec<Arc<Pod>>,
     /// The Secret with the name of the sidecar configuration Secret, whoever owns it.
     pub secret: Option<Secret>,
     /// Services that Decree created for the engine, and any others with a name that the spec asks for.
@@ -62,6 +64,7 @@ impl Fetched {
             object,
             cluster: "cluster".into(),
             pods: Vec::new(),
+            voters: Vec::new(),
             secret: None,
             services: Vec::new(),
             refusal: None,
@@ -75,6 +78,11 @@ impl Fetched {
             newest_level: decree_wire::PROTOCOL_LEVEL,
             now: Timestamp::UNIX_EPOCH,
         }
+    }
+
+    /// The engine's pods and its dedicated voters.
+    pub(crate) fn pods_and_voters(&self) -> Vec<Arc<Pod>> {
+        [self.pods.as_slice(), &self.voters].concat()
     }
 
     /// The stored sidecar configuration.

@@ -20,7 +20,7 @@ use super::observed::Fetched;
 use super::plan::skip;
 use crate::backend::kafka::consumer_groups;
 use crate::backend::kafka::topics::{self, Topics};
-use crate::backend::raft::disruption::DisruptionAllowance;
+use crate::backend::raft::disruption::{self, DisruptionAllowance};
 use crate::controller::api;
 use crate::controller::conditions::find_true;
 use crate::controller::context::Context;
@@ -156,15 +156,18 @@ async fn isolate(
     plan.classes
 }
 
-/// How many members the engine's group can spare. `None` on the Kafka backend.
+/// How many members the engine's group can spare. `None` if the log does not depend on the agents.
 fn disruption_allowance(fetched: &Fetched) -> Option<DisruptionAllowance> {
     let object = fetched.group.as_ref()?.object.as_deref();
+    if object.is_some_and(disruption::has_only_dedicated_voters) {
+        return None;
+    }
     let terminating =
         fetched.pods.iter().filter(|pod| pods::is_terminating(pod)).map(|pod| pod.name_any()).collect();
     Some(DisruptionAllowance::of(object, fetched.object.spec.kafka.is_some(), &terminating))
 }
 
-/// The group state needed for an eviction. `None` on the Kafka backend.
+/// The group state needed for an eviction. `None` if the log does not depend on the agents.
 fn group<'a>(
     engine: &Engine,
     fetched: &Fetched,

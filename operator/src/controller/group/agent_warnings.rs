@@ -14,8 +14,8 @@ use crate::remediation::{mirror_stalls, volumes};
 /// Returns the current warnings. `existing` holds the current conditions.
 pub(crate) fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
     let mut alerts = [volumes::volume_warnings(view), mirror_stalls::stalled(view)].concat();
-    let has_no_heartbeats = view.agents.values().all(|agent| agent.heartbeat.is_none());
-    let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
+    let has_no_heartbeats = view.members().all(|agent| agent.heartbeat.is_none());
+    let live = view.members().filter(|agent| agent.liveness == Liveness::Live);
     let live: Vec<&Heartbeat> = live.filter_map(|agent| agent.heartbeat.as_ref()).collect();
     let persists = |reason: &str| {
         live.iter().flat_map(|heartbeat| &heartbeat.troubles).any(|trouble| trouble.reason == reason)

@@ -18,13 +18,14 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use tokio::time::timeout;
 
+use super::voters::observed::Observed;
 use super::{archive, binding, expected_pods};
-use crate::admission::inject::metadata::Status;
 use crate::backend::raft::client::{Agent, PeerClient};
 use crate::backend::raft::facts::{Archive, DecisionsTopic};
 use crate::backend::raft::name::GroupName;
-use crate::backend::raft::pod::{QueriedPod, agent, has_started};
+use crate::backend::raft::pod::{QueriedPod, agent, claim, has_started};
 use crate::backend::raft::topics;
+use crate::backend::raft::voter_set::VoterSet;
 use crate::controller::api::{self, REQUEST_TIMEOUT};
 use crate::controller::cache::groups::Survey;
 use crate::controller::context::Context;
@@ -49,8 +50,10 @@ pub struct Fetched {
     pub engine: Option<EngineStatus>,
     /// Whether that engine has a Kafka cluster.
     pub kafka: bool,
-    /// That engine's injected pods that are not in a terminal phase.
+    /// That engine's injected pods and dedicated voters that are not in a terminal phase.
     pub pods: Vec<QueriedPod>,
+    /// The other objects of the dedicated voters.
+    pub voters: Observed,
     /// The claims that still exist for known members whose pods are missing, not started or terminating.
     pub claims: BTreeSet<String>,
     /// Names of the pods that should exist. Only populated if `claims` is not empty.
@@ -142,11 +145,13 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         true => archive::look_up(&pods, &context.calls).await,
         false => Archive::NotConfigured,
     };
+    let voters = Observed::of(referencing.iter().find(is_bound), &context.stores);
     Ok(Some(Fetched {
         object,
         engine,
         kafka,
         pods,
+        voters,
         claims,
         wanted,
         elders: older_claims,
@@ -244,7 +249,7 @@ async fn older_claims(
         return Ok(BTreeSet::new());
     }
     let unresponsive = pods.iter().filter(|queried| queried.answer.is_none());
-    let unresponsive = unresponsive.filter_map(|queried| Status::of(&queried.pod)?.claim);
+    let unresponsive = unresponsive.filter_map(|queried| claim(&queried.pod));
     let mut older_claims = BTreeSet::new();
     for claim in unresponsive.collect::<BTreeSet<_>>() {
         let found = volume(name, &claim, context).await?;
@@ -325,15 +330,15 @@ async fn engine_pods(
     engine: &EngineStatus,
     context: &Context,
 ) -> Result<Vec<QueriedPod>, Error> {
-    let is_agent = |pod: &Pod| {
-        pod.labels().get(labels::ENGINE) == Some(&engine.name)
-            && pods::is_injected(pod)
+    let voter_set = VoterSet::of(&engine.name);
+    let is_member = |pod: &Pod| {
+        pod.metadata.namespace.as_deref() == Some(&name.namespace)
+            && pods::member_engine(pod) == Some(&engine.name)
+            && pods::is_voter(pod) == voter_set.contains(&pod.name_any())
             && !pods::is_terminal(pod)
     };
-    let watched = context
-        .stores
-        .pods
-        .state_filter(|pod| pod.metadata.namespace.as_deref() == Some(&name.namespace) && is_agent(pod));
+    let mut watched = context.stores.pods.state_filter(is_member);
+    watched.extend(context.stores.voters.state_filter(|pod| pods::is_voter(pod) && is_member(pod)));
     let mut queried = query_pods(watched, engine, context).await;
     let mut looked_up = BTreeSet::new();
     loop {
@@ -344,7 +349,7 @@ async fn engine_pods(
             break;
         }
         let mut found = get_pods(name, &engine.name, unresponsive.clone(), context).await?;
-        found.retain(|pod| is_agent(pod) && !queried.iter().any(|earlier| was_queried(earlier, pod)));
+        found.retain(|pod| is_member(pod) && !queried.iter().any(|earlier| was_queried(earlier, pod)));
         queried.retain(|earlier| found.iter().all(|pod| pod.name_any() != earlier.pod.name_any()));
         queried.extend(query_pods(found, engine, context).await);
         looked_up.extend(unresponsive);
@@ -374,20 +379,26 @@ fn was_queried(earlier: &QueriedPod, pod: &Pod) -> bool {
 async fn get_pods(
     name: &GroupName,
     engine: &str,
-    pods: BTreeSet<String>,
+    mut pods: BTreeSet<String>,
     context: &Context,
 ) -> Result<Vec<Arc<Pod>>, Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
-    if pods.len() > MAX_POD_READS {
+    let voter_set = VoterSet::of(engine);
+    let mut found = Vec::new();
+    if pods.iter().filter(|pod| !voter_set.contains(pod)).count() > MAX_POD_READS {
         let of_engine = ListParams::default().labels(&format!("{}={engine}", labels::ENGINE));
         let listed = read(name, api.list(&of_engine)).await?;
-        return Ok(listed.into_iter().filter(|pod| pods.contains(&pod.name_any())).map(Arc::new).collect());
+        found.extend(listed.into_iter().filter(|pod| pods.contains(&pod.name_any())).map(Arc::new));
+        pods.retain(|pod| voter_set.contains(pod));
     }
     let api = &api;
     let requests = pods.into_iter().map(|pod| async move { read(name, api.get_opt(&pod)).await });
     let responses: Vec<_> =
         futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
-    responses.into_iter().filter_map(Result::transpose).map(|pod| pod.map(Arc::new)).collect()
+    for response in responses {
+        found.extend(response?.map(Arc::new));
+    }
+    Ok(found)
 }
 
 async fn query_pods(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> Vec<QueriedPod> {

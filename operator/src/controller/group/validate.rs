@@ -13,15 +13,18 @@ use kube::ResourceExt;
 
 use super::fetch::Fetched;
 use super::timings;
-use crate::admission::inject::metadata::Status;
+use super::voters::MIN_CLAIM_BYTES;
 use crate::backend::raft::durability;
-use crate::backend::raft::facts::{Facts, Pod, RecordedMember};
+use crate::backend::raft::facts::{Facts, Pod, RecordedMember, Voting};
 use crate::backend::raft::genesis;
 use crate::backend::raft::name::GroupName;
 use crate::backend::raft::pod;
 use crate::backend::raft::pod::QueriedPod;
+use crate::backend::raft::voter_set::VoterSet;
+use crate::backend::raft::voters;
 use crate::kubernetes::pods;
 use crate::model::conditions::{Alert, Problem, ValidationErrors};
+use crate::model::quantity;
 
 /// A validated group that an engine references.
 #[derive(Debug)]
@@ -44,6 +47,7 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         engine,
         kafka,
         pods,
+        voters: observed,
         claims,
         wanted,
         elders: older_claims,
@@ -77,9 +81,12 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     let start_requested = recorded.is_some_and(|genesis| genesis.asked > 0);
     // An epoch known only from its topic does not fix the durability of the next one.
     let had_members = |genesis: &&Genesis| genesis.first != MemberId::UNKNOWN;
-    let facts = Facts {
+    let mut facts = Facts {
         name: GroupName::of(object),
         voters: usize::try_from(object.spec.voters).unwrap_or(1).max(1),
+        voting: Voting::Pods,
+        voter_set: VoterSet::of(&engine.name),
+        voter_pods: 0,
         election_timeout: Duration::from(object.spec.election_timeout),
         durability: match parsed.as_ref().filter(had_members) {
             // Durability is fixed once the group has started, regardless of the current spec.
@@ -107,7 +114,13 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         pods: pods.iter().map(|queried| pod(queried, object, older_claims)).collect(),
         fresh: fresh.clone(),
     };
+    let circumstances = observed.circumstances(object, &facts.voter_set);
+    voters::decide(&mut facts, &circumstances);
     let mut alerts = durability::alerts(&object.spec, *kafka, facts.genesis.as_ref().filter(had_members));
+    if facts.voting == Voting::Dedicated && object.spec.is_ephemeral() {
+        let message = "spec.storage.ephemeral has no effect, because the group's log is on dedicated voters. Remove the field.";
+        alerts.push(Alert { reason: "StorageFixed", message: message.into() });
+    }
     alerts.extend(timings::outdated(&object.spec, pods));
     alerts.extend(errors.map(|message| Alert { reason: "InvalidSpec", message }));
     Ok(Valid { engine, facts, alerts })
@@ -123,6 +136,14 @@ fn spec_errors(spec: &ConsensusGroupSpec) -> Option<String> {
         heartbeat.saturating_mul(3) <= Duration::from(spec.election_timeout),
         "spec.heartbeatInterval must be at most a third of spec.electionTimeout",
     );
+    if let Some(size) = spec.storage.as_ref().and_then(|storage| storage.size.as_ref()) {
+        match quantity::bytes(size) {
+            Some(bytes) => {
+                errors.require(bytes >= MIN_CLAIM_BYTES, "spec.storage.size must be at least 256Mi")
+            }
+            None => errors.require(false, quantity::error("spec.storage.size", size)),
+        }
+    }
     errors.into_message()
 }
 
@@ -157,7 +178,7 @@ fn pod(queried: &QueriedPod, group: &ConsensusGroup, older_claims: &BTreeSet<Str
     let QueriedPod { pod, agent: _, answer: response } = queried;
     let created = |meta: &kube::api::ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
     let started = pod::has_started(pod);
-    let claim = Status::of(pod).and_then(|status| status.claim);
+    let claim = pod::claim(pod);
     // Creation timestamps have one-second resolution.
     let ran = started && created(&pod.metadata) <= created(&group.metadata);
     Pod {
@@ -199,6 +220,7 @@ mod tests {
                 engine: Some(EngineStatus::default()),
                 kafka: false,
                 pods: vec![],
+                voters: Default::default(),
                 claims: BTreeSet::new(),
                 wanted: BTreeSet::new(),
                 elders: BTreeSet::new(),

@@ -41,7 +41,7 @@ rows! {
         "Restart the pod if its sidecar is outdated.";
     DrainsBlocked [Warning]
         "The group has too few pods for a node drain to evict one."
-        "Run at least three, or move to persistent volumes.";
+        "Run at least three, or remove `spec.storage.ephemeral`.";
     DurabilityFixed [Warning]
         "A started group ignores a change of `spec.durability`."
         "Revert the field, or create a new engine and group.";
@@ -168,6 +168,9 @@ rows! {
     SpecOutdated [SharedCondition, Warning]
         "The engine has a setting that a new one could not have. It keeps its behavior for now."
         "Set the field that the message names.";
+    StorageFixed [SharedCondition, Warning]
+        "A group whose dedicated voters vote ignores `spec.storage.ephemeral`."
+        "Remove the field, or create a new engine and group.";
     StreamStopped [Relayed, Warning, Final]
         "A streamed response did not end in time, and blocked later writes until then."
         "Exempt the request if it only listens, or raise the limits on streams.";

@@ -23,7 +23,7 @@ rows! {
         "Keep the other members running, so that it can rejoin, and check its disk.";
     LogEphemeral [Warning]
         "The Raft log is deleted with the pods."
-        "Run the agents as a StatefulSet with a persistent volume.";
+        "Remove `spec.storage.ephemeral`, or let the move to dedicated voters finish.";
     LogTimeAhead [Relayed]
         "Log time is ahead of the agent's clock, so schedules and expiry may stand still."
         "Correct the clocks. Wait for that time, or restore a position before the jump.";
@@ -33,6 +33,9 @@ rows! {
     MembersRefused [SharedCondition]
         "A standalone group's new list names none of its voters."
         "Stop the new members, and add them to the old list first.";
+    SingleCopy [SharedCondition, Warning]
+        "A topic acknowledges a write that only one broker or bookie has. A new log does not start on it."
+        "Raise its replicas or its ack quorum, or ask for one copy in the engine.";
     SnapshotArchived [Relayed, SharedCondition, Warning, StopsBacktest]
         "The bucket has moved a snapshot's file to an archive storage class, such as Glacier."
         "Exclude the engine's objects from that lifecycle rule. The agents take new snapshots.";
@@ -60,6 +63,9 @@ rows! {
     VolumeNearlyFull [OnGroup, Warning, CoveredBy("DecreeLogVolumeFilling")]
         "The Raft log is running out of space."
         "Turn on or repair snapshots, or enlarge the volume.";
+    VotersBlocked [SharedCondition, Warning]
+        "A dedicated voter of a running group cannot start, take over or get a larger volume."
+        "Fix the cause that the message names.";
     VotersMissing []
         "A listed member of a standalone group does not respond or vote."
         "Start it, or correct `members`.";

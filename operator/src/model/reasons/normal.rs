@@ -124,6 +124,8 @@ rows! {
         "The operator deleted a topic.";
     TopicTrimmed []
         "The operator trimmed the log behind the snapshots.";
+    VoterReplaced []
+        "The operator replaces a dedicated voter, after a change of its settings or the loss of its volume.";
     WaitingForApplication []
         "The application has not started yet."
         "If this lasts, check its container.";

@@ -315,6 +315,9 @@ rows! {
     VolumeUnusable []
         "The sidecar cannot prepare `snapshot.volume`, so the application does not start."
         "Check the volume's size and `runAsUser`, and move other files out of it.";
+    VotersUnavailable [SharedCondition]
+        "A new group waits, because its dedicated voters cannot start."
+        "Fix the cause that the message names, such as a missing StorageClass.";
     WebhookMissing [CheckOnly, CoveredBy("DecreeWebhookBroken")]
         "The admission webhook is not installed, so new pods get no sidecar."
         "Install the chart `decree` again.";

@@ -146,8 +146,7 @@ fn agent(cluster: &str, bearer: Bearer, pod: Option<&Pod>) -> Result<Peer, Refus
     if pods::is_terminating(pod) {
         return Err(Refusal::Ending(qualified_name));
     }
-    let engine = if pods::is_injected(pod) { pod.labels().get(labels::ENGINE) } else { None };
-    let engine = engine.cloned().ok_or(Refusal::NoAgent(qualified_name))?;
+    let engine = pods::member_engine(pod).cloned().ok_or(Refusal::NoAgent(qualified_name))?;
     Ok(Peer { cluster: cluster.to_owned(), namespace, engine, pod: name, uid })
 }
 

@@ -82,6 +82,8 @@ pub struct Heartbeats {
 struct Engine {
     settings: HeartbeatSettings,
     detector: Detector,
+    /// Separate, because dedicated voters have no class, position or digest.
+    voters: Detector,
     /// The summary that was last reported.
     reported: Summary,
     /// The time and text of the latest authorization error for the topic.
@@ -89,6 +91,10 @@ struct Engine {
 }
 
 impl Engine {
+    fn view(&self, now: Instant) -> View {
+        View { voters: self.voters.view(now).agents, ..self.detector.view(now) }
+    }
+
     /// The topic to read, if the engine has running agents. Other topics are left out, because librdkafka
     /// allocates kilobytes per topic and includes every topic in each fetch.
     fn topic(&self) -> Option<(&Connection, &String)> {
@@ -119,6 +125,7 @@ impl Heartbeats {
             Box::new(Engine {
                 settings: settings.clone(),
                 detector: Detector::new(settings.interval, settings.misses),
+                voters: Detector::new(settings.interval, settings.misses),
                 reported: Summary::default(),
                 read_error: None,
             })
@@ -126,12 +133,20 @@ impl Heartbeats {
         engine.detector.set_max_lag(settings.max_lag);
         if engine.settings != settings {
             engine.detector.configure(settings.interval, settings.misses);
+            engine.voters.configure(settings.interval, settings.misses);
             if engine.settings.source != settings.source {
                 engine.detector.interrupt(now);
             }
             engine.settings = settings;
         }
         engine.detector.expect(pods, now);
+    }
+
+    /// Replaces the dedicated voters of a monitored engine.
+    pub fn expect_voters(&self, name: &EngineName, voters: Vec<ExpectedPod>, now: Instant) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
+            engine.voters.expect(voters, now);
+        }
     }
 
     /// Stops monitoring an engine.
@@ -144,14 +159,14 @@ impl Heartbeats {
     pub fn view(&self, name: &EngineName, now: Instant) -> View {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return View::default() };
-        let view = engine.detector.view(now);
+        let view = engine.view(now);
         engine.reported = view.summary();
         view
     }
 
     /// Like [`Self::view`], but does not mark the view as reported.
     pub fn peek(&self, name: &EngineName, now: Instant) -> View {
-        self.engines.lock().get(name).map(|engine| engine.detector.view(now)).unwrap_or_default()
+        self.engines.lock().get(name).map(|engine| engine.view(now)).unwrap_or_default()
     }
 
     /// The reason the engine's heartbeats cannot be read, if one is known.
@@ -195,7 +210,7 @@ impl Heartbeats {
     /// Reports engines whose summary changed. If the channel is full, they are reported on a later tick.
     fn report_changes(&self, now: Instant) {
         for (name, engine) in self.engines.lock().iter_mut() {
-            let summary = engine.detector.view(now).summary();
+            let summary = engine.view(now).summary();
             if summary != engine.reported && self.changed.try_send(name.clone()).is_ok() {
                 engine.reported = summary;
             }
@@ -278,6 +293,9 @@ impl Heartbeats {
             if let Some(engine) = engines.get_mut(name) {
                 engine.read_error = None;
                 engine.detector.record_heartbeat(heartbeat.clone(), now);
+                if heartbeat.class.is_empty() {
+                    engine.voters.record_heartbeat(heartbeat.clone(), now);
+                }
             }
         }
     }

@@ -117,6 +117,8 @@ impl AgentView {
 pub struct View {
     /// Agents by pod UID.
     pub agents: BTreeMap<String, AgentView>,
+    /// The group's dedicated voters by pod UID. Only their levels and troubles mean anything.
+    pub voters: BTreeMap<String, AgentView>,
     /// The digest comparison for each class.
     pub agreement: BTreeMap<String, Agreement>,
     /// For agents that never sent a heartbeat, how long this process has been waiting for one, by pod UID.
@@ -355,6 +357,7 @@ impl Detector {
         View {
             lagging: live.filter_map(|(uid, agent)| Some((uid.clone(), agent.lag.sustained()?))).collect(),
             agents,
+            voters: BTreeMap::new(),
             agreement: self.agreement(),
             outvoted: self.outvoted(),
             unheard: awaiting_first.collect(),
@@ -440,6 +443,11 @@ impl Detector {
 }
 
 impl View {
+    /// The agents and the dedicated voters.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &AgentView> {
+        self.agents.values().chain(self.voters.values())
+    }
+
     /// The live agents that follow the log with the incarnation `log`, each with its last heartbeat.
     pub(crate) fn live_in<'a>(
         &'a self,
@@ -493,6 +501,8 @@ impl View {
                 let state = [report.full, report.problem.is_some(), report.refused > 0];
                 summary.subscriptions.insert((report.name.clone(), state));
             }
+        }
+        for (uid, agent) in self.agents.iter().chain(&self.voters) {
             summary.levels.extend(agent.heartbeat.as_ref().map(|heartbeat| heartbeat.level));
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
             summary.lasting.extend(lasting);

@@ -20,7 +20,14 @@ const LOGGED: &str = "Changes are recorded in the log and apply from that positi
 const SECRET_NAME: &str = "Name of a Secret in the engine's namespace.";
 
 /// Fields whose types Kubernetes defines and documents.
-const KUBERNETES_TYPES: [&str; 2] = ["status.conditions", "spec.sidecar.resources"];
+const KUBERNETES_TYPES: [&str; 6] = [
+    "status.conditions",
+    "spec.sidecar.resources",
+    "spec.voterPods.imagePullSecrets",
+    "spec.voterPods.nodeAffinity",
+    "spec.voterPods.resources",
+    "spec.voterPods.tolerations",
+];
 
 #[test]
 fn the_page_is_current() {

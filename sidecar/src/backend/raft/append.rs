@@ -162,6 +162,7 @@ impl AppendBatch {
         loop {
             let now = Instant::now();
             self.waiting.retain(|waiting| !waiting.respond.is_closed());
+            self.refuse_if_learner_is_full();
             fail_expired(self.waiting.extract_if(.., |waiting| waiting.deadline <= now), &why);
             if self.waiting.is_empty() {
                 return;
@@ -186,6 +187,19 @@ impl AppendBatch {
                 return;
             }
             self.node.poll_delay().await;
+        }
+    }
+
+    /// Dedicated voters can have more space than every learner. If the leader alone decided, all learners could fill up,
+    /// and none could receive the entries of the snapshot that would free their space.
+    fn refuse_if_learner_is_full(&mut self) {
+        let Err(why) = self.node.room.for_proposals() else { return };
+        if self.node.is_voter() {
+            return;
+        }
+        for waiting in self.waiting.extract_if(.., |waiting| !sequencer::enables_compaction(&waiting.record))
+        {
+            let _ = waiting.respond.send(Err(Error::Unreachable(why.clone())));
         }
     }
 

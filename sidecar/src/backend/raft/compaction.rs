@@ -28,7 +28,7 @@ use super::view::{MemberProgress, View};
 use crate::log::Log;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
-use crate::snapshot::catalog::{Catalog, trim_bound};
+use crate::snapshot::catalog::Catalog;
 use crate::snapshot::copies::Copies;
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::{Lineage, Manifest};
@@ -53,7 +53,7 @@ const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
 /// What else still needs the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Consumers {
-    /// The local replica's next position.
+    /// The local replica's next position, or how far a dedicated voter has read.
     pub(crate) replica: Position,
     /// Whether the group publishes to a decisions topic.
     pub(crate) publishes: bool,
@@ -83,8 +83,11 @@ impl Compaction {
         let mut full_since = None;
         loop {
             self.snapshots.enabled().await;
-            let settled = Box::pin(self.round(consumers())).await;
-            full_since = self.renew_snapshots_if_full(full_since, consumers());
+            let mut is_leader_full = false;
+            let settled = Box::pin(self.round(consumers(), &mut is_leader_full)).await;
+            // A leader that is a dedicated voter cannot take the snapshots that it needs.
+            let is_full = is_leader_full || self.log.node.room.for_proposals().is_err();
+            full_since = if is_full { self.renew_snapshots(full_since, consumers()) } else { None };
             sleep(if self.snapshots.awaits_copies() { HANDOVER_INTERVAL } else { RETRY_INTERVAL }).await;
             let retry_delay = backoff.next().unwrap_or(IDLE_INTERVAL);
             let delay = if settled { IDLE_INTERVAL } else { retry_delay };
@@ -97,13 +100,10 @@ impl Compaction {
         }
     }
 
-    /// Replaces each kept snapshot while the disk is full: once, and again as a backlog of events is sent. The log reaches
+    /// Replaces each kept snapshot while a disk is full: once, and again as a backlog of events is sent. The log reaches
     /// back to the oldest of them, and no command can arrive to make another one due. Returns the position since which
     /// the disk has been full.
-    fn renew_snapshots_if_full(&self, since: Option<Position>, consumers: Consumers) -> Option<Position> {
-        if self.log.node.room.for_proposals().is_ok() {
-            return None;
-        }
+    fn renew_snapshots(&self, since: Option<Position>, consumers: Consumers) -> Option<Position> {
         let settings = self.snapshots.settings()?;
         let catalog = self.snapshots.catalog()?;
         let stored = || catalog.of(&settings.class);
@@ -119,7 +119,7 @@ impl Compaction {
     }
 
     /// Returns whether there is nothing left to wait for.
-    async fn round(&self, consumers: Consumers) -> bool {
+    async fn round(&self, consumers: Consumers, is_leader_full: &mut bool) -> bool {
         let Some(settings) = self.snapshots.settings() else { return true };
         let view = self.log.view();
         let is_local = !settings.has_bucket();
@@ -128,8 +128,9 @@ impl Compaction {
         }
         let archived = self.archived(&settings).await;
         self.record_log_start(&archived);
-        let inventories = self.inventories(&view, is_local, consumers.publishes).await;
+        let inventories = self.inventories(&view, is_local).await;
         let leader = view.leader.and_then(|leader| inventories.get(&leader));
+        *is_leader_full = leader.is_some_and(|(_, leader)| leader.is_full);
         let has_asked_leader = view.leader == Some(view.id) || leader.is_some();
         let mut settled = has_asked_leader || !(is_local || consumers.publishes);
         if is_local {
@@ -166,9 +167,9 @@ impl Compaction {
         };
         let trusted =
             durable.filter(|manifest| catalog.is_trusted(manifest) && !is_rejected_elsewhere(manifest));
-        let recent = settings.recent(&trusted.collect::<Vec<_>>());
+        let trusted: Vec<_> = trusted.collect();
         let copies = if urgent { 1 } else { settings.copies() };
-        let Some(wanted) = trim_bound(&settings.classes, recent.into_iter(), copies) else { return settled };
+        let Some(wanted) = settings.purge_bound(&trusted, copies) else { return settled };
         let retained = self.retained_from(&settings, &catalog, &archived).unwrap_or(wanted);
         let mut bound = if urgent { wanted } else { wanted.min(consumers.replica).min(retained) };
         // The archive catches up within moments, but the retention period moves only with the next snapshot.
@@ -238,10 +239,10 @@ impl Compaction {
     }
 
     /// Asks the voters, or only the leader with S3. The leader also asks the learners that it may promote.
-    async fn inventories(&self, view: &View, is_local: bool, publishes: bool) -> Inventories {
+    async fn inventories(&self, view: &View, is_local: bool) -> Inventories {
         let is_relevant = |id: MemberId| match is_local {
             true => view.leader == Some(view.id) || view.voters.iter().any(|voters| voters.contains(&id)),
-            false => publishes && view.leader == Some(id),
+            false => view.leader == Some(id),
         };
         let others = view.members.iter().filter(|other| other.id != view.id && is_relevant(other.id));
         let requests: Vec<_> = others.map(|other| self.inventory(other, is_local)).collect();

@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use decree_wire::document::skips::SkipRecord;
 use decree_wire::group::MemberId;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Incarnation;
@@ -45,6 +46,8 @@ struct Inner {
     wait_reason: Mutex<Option<Trouble>>,
     roster: Mutex<Option<Roster>>,
     certificate: Mutex<Option<Validity>>,
+    skips: Mutex<SkipRecord>,
+    cannot_lead: Mutex<Option<String>>,
     restore_requests: RestoreRequests,
     /// Canceled when the process must restart to enter a new incarnation.
     restart: CancellationToken,
@@ -64,6 +67,8 @@ impl LocalMember {
             wait_reason: Mutex::default(),
             roster: Mutex::default(),
             certificate: Mutex::default(),
+            skips: Mutex::default(),
+            cannot_lead: Mutex::default(),
             restore_requests: RestoreRequests::default(),
             restart: CancellationToken::new(),
             released: CancellationToken::new(),
@@ -214,6 +219,24 @@ impl LocalMember {
 
     pub(crate) fn set_certificate(&self, validity: Option<Validity>) {
         *self.0.certificate.lock() = validity;
+    }
+
+    /// See [`decree_wire::member::Member::skips`].
+    pub(super) fn skips(&self) -> SkipRecord {
+        self.0.skips.lock().clone()
+    }
+
+    pub(crate) fn set_skips(&self, skips: SkipRecord) {
+        *self.0.skips.lock() = skips;
+    }
+
+    /// See [`decree_wire::member::Member::cannot_lead`].
+    pub(super) fn cannot_lead(&self) -> Option<String> {
+        self.0.cannot_lead.lock().clone()
+    }
+
+    pub(crate) fn set_cannot_lead(&self, why: Option<String>) {
+        *self.0.cannot_lead.lock() = why;
     }
 
     /// Sets or clears the user-facing report of what the member is waiting for.

@@ -89,6 +89,13 @@ impl RaftNode {
         }
     }
 
+    /// Whether the latest membership that this member knows has it as a voter.
+    pub(crate) fn is_voter(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.voter_ids().any(|voter| voter == self.id())
+    }
+
     /// Waits until this member learns of a leader other than `leader`.
     pub(crate) async fn leader_changed(&self, leader: MemberId) {
         // The full metrics change with every entry and would wake every waiter each time.

@@ -149,7 +149,7 @@ impl Sequencer {
     }
 }
 
-fn enables_compaction(record: &Bytes) -> bool {
+pub(super) fn enables_compaction(record: &Bytes) -> bool {
     let Ok(DecodedPayload::Record(record)) = codec::decode(record.clone()) else { return false };
     let body = record::decode(&record);
     // A replica cannot reach the snapshot's entry while an earlier command waits for a recorded call, or while

@@ -50,6 +50,7 @@ mod lost_journal;
 #[cfg(feature = "kafka")]
 mod mirror;
 mod quarantine;
+mod reports;
 #[cfg(feature = "kafka")]
 mod restore;
 #[cfg(not(feature = "kafka"))]
@@ -66,11 +67,12 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(800);
 /// Time allowed for responding to an operator request that makes the process exit.
 const RESPONSE_GRACE: Duration = Duration::from_millis(200);
 
-/// Opens the local member, and then its log once the disk is assigned to a group. Returns `None` on shutdown.
+/// Opens the local member, and then its log once the disk is assigned to a group. Returns `None` on shutdown. A dedicated
+/// voter has no `detector`.
 pub(super) async fn open(
     agent: &Agent,
     locations: &Locations,
-    detector: &dyn InstanceDetector,
+    detector: Option<&dyn InstanceDetector>,
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Result<Option<OpenBackend>, Error> {
@@ -78,6 +80,7 @@ pub(super) async fn open(
     let limit =
         locations.effective_state_limit().map(|bytes| VolumeLimit { folder: locations.state.clone(), bytes });
     let member = LocalMember::new(agent.pod().name.clone(), disk.with_limit(limit));
+    reports::prepare(agent, &member);
     agent.set_member(member.clone());
     let address = locations.peers;
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
@@ -107,17 +110,19 @@ pub(super) async fn open(
     let restore_member = member.clone();
     let restoring: BoxFuture<'static, ()> =
         Box::pin(async move { serve_requests(&restore_agent, &restore_member).await });
+    let reporting: BoxFuture<'static, ()> = Box::pin(reports::run(agent.clone(), member.clone()));
     let mut background: BoxFuture<'static, ()> = Box::pin(async {
         tokio::select! {
             _ = async { tokio::join!(serving, renewing) } => {}
             () = restoring => {}
+            () = reporting => {}
         }
     });
 
     let opening = async {
         let Some(group) = wait_for_group(agent, &member).await? else { return Ok(None) };
         if let Some(fixed) = &group.fixed
-            && lost_journal::is_possible(agent, locations, detector)
+            && detector.is_some_and(|detector| lost_journal::is_possible(agent, locations, detector))
         {
             lost_journal::check(&member, fixed, &peers, locations).await?;
         }
@@ -148,8 +153,13 @@ pub(super) async fn open(
         peers.clone(),
         heartbeats.clone(),
     ))));
-    let compacting: BoxFuture<'static, ()> =
-        Box::pin(compaction::run(agent.clone(), log.clone(), peers.clone(), heartbeats, stop.clone()));
+    let compacting: BoxFuture<'static, ()> = Box::pin(compaction::run(
+        agent.clone(),
+        log.clone(),
+        peers.clone(),
+        heartbeats.clone(),
+        stop.clone(),
+    ));
     let task_agent = agent.clone();
     let task_member = member.clone();
     let mirror_log = log.clone();
@@ -179,7 +189,7 @@ pub(super) async fn open(
                 () = member_stopped.cancelled() => {}
                 // Nothing may purge the log, or mix its snapshots with those of the other members.
                 () = mirror_log.conflict_found() => {}
-                () = run_mirror(agent, &mirror_log, genesis) => {}
+                () = run_mirror(agent, &mirror_log, genesis, &heartbeats) => {}
                 () = compacting => {}
                 () = comparing_clocks => {}
                 () = checking_health => {}

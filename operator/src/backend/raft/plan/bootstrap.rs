@@ -10,7 +10,7 @@ use decree_wire::position::Position;
 
 use super::wait::no_quorum;
 use super::{archive, published, recover, recreate};
-use crate::backend::raft::facts::{Facts, Pod};
+use crate::backend::raft::facts::{Facts, Pod, Voting};
 use crate::backend::raft::step::{Plan, Step};
 use crate::model::conditions::Problem;
 
@@ -50,6 +50,10 @@ pub(super) fn start_or_resume(facts: &Facts) -> Plan {
             format!("Pod {}{volume} may hold the group's log but has not responded yet.{why}", pod.name);
         let waiting_for = "Waiting for a pod that may hold the group's log.";
         return Plan { waiting: Some(waiting_for), ..no_quorum("Beginning", message) };
+    }
+    // A voter's claim may hold such a log too, even before its pod exists.
+    if facts.voting == Voting::Dedicated && !facts.are_voters_started() {
+        return waiting("Waiting for the dedicated voters to start.");
     }
     let Some(first) = recover::blank_member(facts, Option::is_none) else {
         let silent = facts.pods.iter().filter(|pod| pod.answer.is_none()).find_map(unreachable_hint);

@@ -1,12 +1,13 @@
 //! Selects the next change to a committed membership. In priority order: lost members, new members, leaving
-//! members, the number of voters, and their spread across nodes.
+//! members, the number of voters, the move to dedicated voters, and the spread across nodes.
 
 use std::collections::BTreeSet;
 
 use decree_wire::group::{Genesis, MemberId};
+use decree_wire::level::LogCapability;
 use decree_wire::member::Member;
 
-use crate::backend::raft::facts::Pod;
+use crate::backend::raft::facts::{Pod, Voting};
 use crate::backend::raft::step::{LeaderRequest, Step};
 use crate::backend::raft::view::{Health, View, quorum};
 
@@ -23,6 +24,7 @@ pub(super) fn next(view: &View<'_>, genesis: &Genesis) -> Option<Step> {
         .or_else(|| retire_learner(view, |id| has_left(view, id)))
         .or_else(|| shrink(view))
         .or_else(|| grow(view))
+        .or_else(|| replace_ineligible(view))
         .or_else(|| replace_unavailable(view))
         .or_else(|| spread(view));
     request.map(|request| to_leader(view, request))
@@ -41,7 +43,8 @@ pub(super) fn waiting_reason(view: &View<'_>) -> Option<&'static str> {
         return Some("Keeping departing members until others have caught up.");
     }
     let behind = |id: &MemberId| view.health(*id) != Health::Away && !view.is_promotable(*id);
-    if members.clone().any(|id| !voters.contains(id) && behind(id)) && voters.len() < view.facts.voters {
+    let is_awaited = |id: &MemberId| !voters.contains(id) && view.is_eligible(*id) && behind(id);
+    if members.clone().any(is_awaited) && voters.len() < view.facts.voters {
         return Some("Waiting for learners to catch up.");
     }
     // The pod's controller is waiting for it to become ready.
@@ -58,18 +61,32 @@ pub(super) fn to_leader(view: &View<'_>, request: LeaderRequest) -> Step {
 }
 
 /// Pods that have no genesis yet and should be sent this group's.
-pub(super) fn joins(view: &View<'_>) -> Vec<String> {
-    let blank = |response: &Member| response.genesis.is_none();
-    let pods = view.facts.pods.iter().filter(|pod| can_join(pod));
-    pods.filter(|pod| pod.answer.as_ref().is_some_and(blank)).map(|pod| pod.name.clone()).collect()
+///
+/// A pod applies the log as soon as it has joined, so its configuration must list every skip first. During a move, the
+/// dedicated voters join together: a learner that outlived the application's pods would keep them from sealing the log.
+pub(super) fn joins(view: &View<'_>, genesis: &Genesis) -> Vec<String> {
+    let facts = view.facts;
+    let skipped = facts.skips(genesis).skipped;
+    let knows_skips = |response: &Member| {
+        // An earlier sidecar does not report them.
+        !LogCapability::DedicatedVoters.is_in(response.level)
+            || skipped.iter().all(|place| response.skips.skipped.contains(place))
+    };
+    let are_voters_welcome = match facts.voting {
+        Voting::Pods => false,
+        Voting::Moving => facts.are_voters_started(),
+        Voting::Dedicated => true,
+    };
+    let is_welcome =
+        |pod: &&Pod| can_join(pod) && (are_voters_welcome || !facts.voter_set.contains(&pod.name));
+    let is_due = |pod: &&Pod| {
+        pod.answer.as_ref().is_some_and(|response| response.genesis.is_none() && knows_skips(response))
+    };
+    facts.pods.iter().filter(is_welcome).filter(is_due).map(|pod| pod.name.clone()).collect()
 }
 
 fn can_join(pod: &Pod) -> bool {
     !pod.ending && pod.place.is_some() && pod.answer.is_some()
-}
-
-fn name<'a>(pod: &&'a Pod) -> &'a str {
-    &pod.name
 }
 
 /// Adds a new member as a learner, or updates the address of a member that has moved.
@@ -82,7 +99,7 @@ fn admit(view: &View<'_>, genesis: &Genesis) -> Option<LeaderRequest> {
         |pod: &&Pod| pod.answer.as_ref().is_some_and(|response| response.genesis.as_ref() == Some(genesis));
     let mut pods: Vec<&Pod> =
         view.facts.pods.iter().filter(|pod| can_join(pod)).filter(has_genesis).collect();
-    pods.sort_by_key(name);
+    pods.sort_by_key(|pod| (!view.may_vote(&pod.name), pod.name.as_str()));
     pods.into_iter().find_map(|pod| {
         let id = pod.answer.as_ref()?.id;
         let place = pod.place.clone()?;
@@ -174,18 +191,33 @@ fn expects_candidate(view: &View<'_>, genesis: &Genesis) -> bool {
     let belongs = |response: &Member| response.genesis.as_ref().is_none_or(|known| known == genesis);
     let is_voter = |response: &Member| view.voters().contains(&response.id);
     view.facts.pods.iter().any(|pod| {
-        !pod.ending && pod.answer.as_ref().is_none_or(|response| belongs(response) && !is_voter(response))
+        !pod.ending
+            && view.may_vote(&pod.name)
+            && pod.answer.as_ref().is_none_or(|response| belongs(response) && !is_voter(response))
     })
 }
 
-/// Transfers leadership away from a terminating leader. That takes milliseconds, whereas an election after
-/// its exit takes an election timeout.
+/// Transfers leadership away from a leader that is terminating or should not vote. That takes milliseconds, whereas an
+/// election after its exit takes an election timeout.
 fn transfer_leadership(view: &View<'_>) -> Option<LeaderRequest> {
     let voters = view.voters();
     let to = voters.into_iter().filter(|id| *id != view.leader.id && view.is_promotable(*id));
     // The most up-to-date voter can take over soonest.
-    let to = to.max_by_key(|id| view.matched(*id))?;
-    view.pod.ending.then_some(LeaderRequest::HandOver { to })
+    let to = to.max_by_key(|id| (view.is_candidate(*id), view.matched(*id)))?;
+    let is_due = view.pod.ending || !view.is_eligible(view.leader.id) && view.is_candidate(to);
+    is_due.then_some(LeaderRequest::HandOver { to })
+}
+
+/// Gives the vote of a member that should not have one to a dedicated voter. A leader without any eligible voter to
+/// transfer its leadership to first gets one more voter.
+fn replace_ineligible(view: &View<'_>) -> Option<LeaderRequest> {
+    let voters = view.voters();
+    let follower = voters.iter().copied().find(|id| *id != view.leader.id && !view.is_eligible(*id));
+    match follower {
+        Some(id) => promote(view, Some(id)),
+        None if voters.iter().all(|id| !view.is_eligible(*id)) => promote(view, None),
+        None => None,
+    }
 }
 
 /// Demotes one voter to learner if there are too many.
@@ -196,8 +228,15 @@ fn shrink(view: &View<'_>) -> Option<LeaderRequest> {
     }
     let others = voters.iter().filter(|id| **id != view.leader.id);
     let is_leaving = |id| view.health(id) == Health::Leaving;
-    let demotion_rank =
-        |id| (is_leaving(id), !view.is_promotable(id), colocated_count(view, &voters, id), id);
+    let demotion_rank = |id| {
+        (
+            is_leaving(id),
+            !view.is_eligible(id),
+            !view.is_promotable(id),
+            colocated_count(view, &voters, id),
+            id,
+        )
+    };
     let id = *others.max_by_key(|id| demotion_rank(**id))?;
     remove(view, id, true)
 }
@@ -232,7 +271,7 @@ fn candidate(view: &View<'_>, instead_of: Option<MemberId>) -> Option<MemberId> 
     let voters = view.voters();
     let rest: BTreeSet<MemberId> = voters.iter().copied().filter(|id| Some(*id) != instead_of).collect();
     let learners = view.membership.members.keys().copied().filter(|id| !voters.contains(id));
-    learners.filter(|id| view.is_promotable(*id)).min_by_key(|id| (colocated_count(view, &rest, *id), *id))
+    learners.filter(|id| view.is_candidate(*id)).min_by_key(|id| (colocated_count(view, &rest, *id), *id))
 }
 
 /// Demotes or removes a voter, if the others keep a quorum without it.

@@ -20,10 +20,10 @@ use crate::backend::raft::view::{Health, MAX_CAUGHT_UP_LAG, View, quorum};
 /// learner still has to be promoted in place of a lost, leaving or missing voter.
 pub(super) fn open(view: &View<'_>) -> Vec<String> {
     let members = || view.membership.members.keys().copied();
-    let promotable = members().filter(|id| view.is_promotable(*id)).count();
+    let candidates = members().filter(|id| view.is_candidate(*id)).count();
     let is_healthy = |id: &&MemberId| view.health(**id) == Health::Well || view.counts_toward_quorum(**id);
     let voters = view.voters().iter().filter(is_healthy).count();
-    if voters < promotable.min(view.facts.voters) {
+    if voters < candidates.min(view.facts.voters) {
         return vec![];
     }
     let is_member = |id: MemberId| members().any(|member| member == id);

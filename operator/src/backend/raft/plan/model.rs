@@ -4,6 +4,7 @@
 mod raft;
 mod recovery;
 mod restart;
+mod voters;
 mod world;
 
 use std::collections::BTreeSet;

@@ -190,7 +190,11 @@ pub(super) fn restoring_member(facts: &Facts, genesis: &Genesis, last: Option<Lo
 }
 
 fn eligible_members(facts: &Facts) -> impl Iterator<Item = (&Pod, &Member)> {
-    facts.pods.iter().filter(|pod| is_eligible(pod)).filter_map(|pod| Some((pod, pod.answer.as_ref()?)))
+    facts
+        .pods
+        .iter()
+        .filter(|pod| is_eligible(pod) && facts.may_start_epoch(pod))
+        .filter_map(|pod| Some((pod, pod.answer.as_ref()?)))
 }
 
 fn is_eligible(pod: &Pod) -> bool {

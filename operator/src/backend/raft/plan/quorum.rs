@@ -7,7 +7,7 @@ use decree_wire::member::Membership;
 
 use super::wait::no_quorum;
 use super::{addresses, gates, published, recover};
-use crate::backend::raft::facts::{Facts, Pod};
+use crate::backend::raft::facts::{Facts, Pod, Voting};
 use crate::backend::raft::step::Plan;
 use crate::backend::raft::view::{Health, View, quorum};
 use crate::kubernetes::pods;
@@ -17,11 +17,18 @@ const UNPUBLISHED: &str = "acknowledged entries that only they held are lost";
 
 /// Warns in advance if losing pods could lose the log or require manual recovery.
 pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
+    let is_moved = |set: &BTreeMap<MemberId, String>| {
+        set.values().filter(|pod| !facts.voter_set.contains(pod)).count() < quorum(set.len())
+    };
+    if facts.voting == Voting::Dedicated && voters(facts, genesis).iter().all(is_moved) {
+        return None;
+    }
     if published::is_exactly_once(facts, genesis) {
         // Kafka has every acknowledged entry, and the group recovers from it automatically.
         return None;
     }
-    let staying: Vec<_> = facts.pods.iter().filter(|pod| !pod.ending).collect();
+    let staying: Vec<_> =
+        facts.pods.iter().filter(|pod| !pod.ending && !facts.voter_set.contains(&pod.name)).collect();
     let ephemeral: Vec<&str> =
         staying.iter().filter(|pod| pod.claim.is_none()).map(|pod| pod.name.as_str()).collect();
     let voters = facts.voters.min(staying.len());
@@ -39,12 +46,24 @@ pub(super) fn ephemeral(facts: &Facts, genesis: &Genesis) -> Option<Alert> {
         ),
         Durability::Quorum => (UNPUBLISHED, ""),
     };
+    let remedy = match (facts.voting, genesis.durability) {
+        (Voting::Moving | Voting::Dedicated, _) => {
+            "The group moves to dedicated voters as soon as they have started."
+        }
+        (_, Durability::Quorum) if ephemeral.len() == staying.len() => {
+            "The operator moves the log to dedicated voters once it has protocol level 23, unless the ConsensusGroup has \
+             spec.storage.ephemeral."
+        }
+        _ => {
+            "Run the agents as a StatefulSet with a volumeClaimTemplate, and name it in spec.sidecar.volume on the \
+             DecisionEngine."
+        }
+    };
     (!safe && !ephemeral.is_empty()).then(|| Alert {
         reason: "LogEphemeral",
         message: format!(
             "The log is on ephemeral storage ({}): if {} of {voters} voters are lost at once, the group \
-             stops and {loss}. Run the agents as a StatefulSet with a volumeClaimTemplate, and name it in \
-             spec.sidecar.volume on the DecisionEngine.{alternative}",
+             stops and {loss}. {remedy}{alternative}",
             pods::format_names(ephemeral.iter().copied()),
             quorum(voters),
         ),

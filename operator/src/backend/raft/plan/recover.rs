@@ -145,7 +145,8 @@ pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
 
 /// The member that starts an empty log: one that has no entries and whose genesis satisfies `accepts`.
 pub(super) fn blank_member(facts: &Facts, accepts: impl Fn(&Option<Genesis>) -> bool) -> Option<MemberId> {
-    let eligible = facts.pods.iter().filter(|pod| !pod.ending && pod.place.is_some());
+    let eligible =
+        facts.pods.iter().filter(|pod| !pod.ending && pod.place.is_some() && facts.may_start_epoch(pod));
     let is_blank = |response: &&Member| response.last.is_none() && accepts(&response.genesis);
     let blank_id = |pod: &Pod| pod.answer.as_ref().filter(is_blank).map(|response| response.id);
     eligible.filter_map(|pod| Some((&pod.name, blank_id(pod)?))).min().map(|(_, id)| id)

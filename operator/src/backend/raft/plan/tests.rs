@@ -6,6 +6,7 @@ mod published;
 mod recovery;
 mod recreate;
 mod restart;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

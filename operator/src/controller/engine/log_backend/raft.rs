@@ -48,7 +48,7 @@ impl LogBackend for RaftLog<'_> {
         let Some(reference) = &fetched.object.spec.consensus_group else { return Ok(()) };
         let cache = context.engine_cache();
         let now = Instant::now();
-        let group = bound_group::group_view(name, &reference.name, &fetched.pods, context);
+        let group = bound_group::group_view(name, &reference.name, &fetched.pods_and_voters(), context);
         if !is_new {
             fetched.topics = observe::topics(name, fetched, Some(&wanted(name, &group)), context).await;
         }
@@ -168,7 +168,8 @@ impl RaftLog<'_> {
     /// The values of [`LogPlan::config`] and [`LogPlan::certified`].
     fn sidecar_config(&self, topics: &GroupTopics, fetched: &Fetched) -> (Log, Option<String>) {
         let Some(view) = &fetched.group else { return (Log::Topic(None), None) };
-        let pods = CertifiedPods::from_secret(fetched.secret.as_ref()).updated(&fetched.pods, fetched.now);
+        let pods = CertifiedPods::from_secret(fetched.secret.as_ref())
+            .updated(&fetched.pods_and_voters(), fetched.now);
         let (ingest, publish) = mirror::sidecar_topics(topics, fetched);
         let group = Group { gone: pods.revoked(), ingest, publish, ..view.document(self.group) };
         (Log::Group(Box::new(group)), pods.text())

@@ -163,7 +163,7 @@ mod tests {
             leader,
             first,
             issuer,
-            authorities: None,
+            ..GroupView::default()
         };
         Fetched { group: Some(view), ..fetched(None) }
     }

@@ -117,7 +117,19 @@ fn supported(fetched: &Fetched) -> Option<u32> {
     if has_leaving_image(fetched) {
         return None;
     }
-    outdated::level(&fetched.view, &fetched.pods)
+    Some(outdated::level(&fetched.view, &fetched.pods)?.min(supported_by_voters(fetched)?))
+}
+
+/// The level that every dedicated voter supports, if that is known. The leader parses the settings that it appends.
+fn supported_by_voters(fetched: &Fetched) -> Option<u32> {
+    let status = fetched.group.as_ref().and_then(|group| group.object.as_ref()?.status.as_ref());
+    if !status.is_some_and(|status| status.dedicated_voters) {
+        return Some(u32::MAX);
+    }
+    let running = fetched.voters.iter().filter(|pod| !pods::is_terminal(pod));
+    running
+        .map(|pod| Some(fetched.view.voters.get(pod.metadata.uid.as_ref()?)?.heartbeat.as_ref()?.level))
+        .min()?
 }
 
 /// Whether a terminating pod has another sidecar image than the rest. It serves until the end of its grace period, but is

@@ -8,7 +8,7 @@ use decree_wire::document::local_api::TOKEN_FILE;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::{Resource, ResourceExt};
+use kube::ResourceExt;
 
 use super::action::{Action, Plan};
 use super::rollout::RolloutPlan;
@@ -16,6 +16,7 @@ use super::snapshots::Locations;
 use super::{level, skip};
 use crate::controller::engine::log_backend::{LogBackend, LogPlan};
 use crate::controller::engine::observed::{Fetched, agents};
+use crate::kubernetes::pods::lasting_owners;
 use crate::model::conditions::{Alert, Problem};
 use crate::model::credentials::Data;
 use crate::model::env_defaults::EnvDefaults;
@@ -147,20 +148,9 @@ fn files<'a>(names: impl Iterator<Item = &'a String>, fetched: &Fetched) -> Data
 }
 
 /// Additional owners of the Secret. They keep it from being garbage collected, so that agents can restart
-/// after their engine is deleted. Controllers are preferred to pods, because otherwise each new pod would
-/// cause a write.
+/// after their engine is deleted.
 fn secret_owners(pods: &[Arc<Pod>]) -> Vec<OwnerReference> {
-    let mut owners = BTreeMap::new();
-    for pod in agents(pods) {
-        let controller = pod.owner_references().iter().find(|owner| owner.controller == Some(true)).cloned();
-        let owner = controller.or_else(|| pod.owner_ref(&())).map(|owner| OwnerReference {
-            controller: None,
-            block_owner_deletion: None,
-            ..owner
-        });
-        owners.extend(owner.map(|owner| (owner.uid.clone(), owner)));
-    }
-    owners.into_values().collect()
+    lasting_owners(agents(pods))
 }
 
 fn conflict(name: &str) -> String {

@@ -135,7 +135,7 @@ pub(crate) fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
     let genesis = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
     let ancestors = genesis.map_or(&[][..], |genesis| &genesis.ancestors);
     let mut skips = Skips::default();
-    merge_from_status(&mut skips, fetched);
+    merge_recorded(&mut skips, fetched);
     in_doubt.is_some_and(|(epoch, position)| {
         skips.skips(ancestor::epoch_at(epoch, ancestors, position), position)
     })
@@ -145,7 +145,7 @@ pub(crate) fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
 /// while the log's identity is unknown.
 pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<'_>>) -> SkipPlan {
     let mut skips = stored.clone();
-    merge_from_status(&mut skips, fetched);
+    merge_recorded(&mut skips, fetched);
     let Some(log) = log else { return SkipPlan { skips, alerts: vec![] } };
     let annotation = fetched.object.annotations().get(labels::SKIP).map(|value| value.trim());
     let annotated = annotation.and_then(|value| value.parse().ok()).map(Position);
@@ -209,8 +209,10 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
 }
 
 /// Merges in the skips recorded in the status, in case the Secret was deleted.
-fn merge_from_status(skips: &mut Skips, fetched: &Fetched) {
-    for place in fetched.object.status.iter().flat_map(|status| &status.skipped).map(place) {
+fn merge_recorded(skips: &mut Skips, fetched: &Fetched) {
+    let in_status = fetched.object.status.iter().flat_map(|status| &status.skipped).map(place);
+    let on_volumes = fetched.group.iter().flat_map(|group| group.skips.skipped.iter().cloned());
+    for place in in_status.chain(on_volumes) {
         if !skips.skipped.contains(&place) {
             skips.skipped.push(place);
         }

@@ -43,6 +43,7 @@ pub(super) fn agents(
         .filter_map(|agent| agent.heartbeat.as_ref())
         .collect();
     let applying: Vec<&AgentView> = views.iter().copied().filter(|agent| !agent.is_idle()).collect();
+    let members: Vec<&AgentView> = views.iter().copied().chain(view.voters.values()).collect();
     let total = count(pods.len());
     let ready = count(pods.values().filter(|pod| pods::is_ready(pod)).count());
     let suspect: Vec<&AgentView> =
@@ -75,8 +76,8 @@ pub(super) fn agents(
             .chain(overdue(&applying))
             .chain(trimmed(&views, on_kafka))
             .chain(not_deterministic(&applying))
-            .chain(refused(&views))
-            .chain(reasons::with(Trait::Relayed).filter_map(|reason| feature_warning(&views, reason)))
+            .chain(refused(&members))
+            .chain(reasons::with(Trait::Relayed).filter_map(|reason| feature_warning(&members, reason)))
             .chain(diverged)
             .chain(state_changed(&applying))
             .chain(disputed(&applying, view))

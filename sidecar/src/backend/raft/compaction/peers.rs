@@ -40,6 +40,9 @@ pub(super) struct Inventory {
     pub(super) rejected: BTreeMap<String, String>,
     /// Leader only: all entries before this index are on the decisions topic.
     pub(super) published: Option<u64>,
+    /// The member has no room for proposals.
+    #[serde(default)]
+    pub(super) is_full: bool,
 }
 
 /// The body of a request for an inventory. For a snapshot without an origin, 0.7.0 sends only the position.
@@ -92,7 +95,8 @@ async fn inventory(
         }
         Some(_) | None => Default::default(),
     };
-    Ok(Json(Inventory { snapshots, rejected, published }))
+    let is_full = member.log().is_some_and(|log| log.check_disk_space().is_err());
+    Ok(Json(Inventory { snapshots, rejected, published, is_full }))
 }
 
 async fn chunk(

@@ -27,6 +27,8 @@ pub(super) fn status(member: &LocalMember) -> Member {
         held: member.disk().freeze_state().is_frozen(),
         restores: member.restore_requests().restoring(),
         let_go: member.is_released(),
+        skips: member.skips(),
+        cannot_lead: member.cannot_lead(),
         ..blank(member.disk().id(), member.pod().to_owned())
     };
     let Some(log) = member.log() else { return unopened };

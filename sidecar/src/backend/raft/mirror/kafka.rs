@@ -29,6 +29,12 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// Checks that the brokers accept the connection's credentials and show it the topic.
+    pub(crate) async fn check_access(&self) -> Result<(), Error> {
+        let admin = Admin::open(&self.connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
+        self.verified_id(&admin).await.map(drop)
+    }
+
     /// Fetches the topic ID and checks it against the expected one.
     async fn verified_id(&self, admin: &Admin) -> Result<String, Error> {
         let Self { connection, name, id } = self;

@@ -255,6 +255,7 @@ mod tests {
             grace_seconds: 30,
             linger_seconds: 0,
             ip: "127.0.0.1".into(),
+            is_voter: false,
         };
         Agent::new(pod, configs.subscribe(), Metrics::default(), BufferPool::default())
     }

@@ -36,8 +36,13 @@ pub(super) async fn run(
         // Only the operator can start a group from the archive, so a static group has none.
         let Some(genesis) = agent.member().and_then(|member| member.genesis()?.to_wire()) else { return };
         let cluster = agent.document().map(|config| config.cluster.clone()).unwrap_or_default();
-        let may_seal =
-            || agent.engine().is_some_and(|engine| engine.replica.log().has(LogCapability::SnapshotEntries));
+        // A log has dedicated voters only at a later level than seals need.
+        let may_seal = || {
+            agent.pod().is_voter
+                || agent
+                    .engine()
+                    .is_some_and(|engine| engine.replica.log().has(LogCapability::SnapshotEntries))
+        };
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };
     tokio::join!(compaction.run(consumers), archive);
@@ -48,6 +53,9 @@ fn needed_from(agent: &Agent) -> Position {
     // The configuration can arrive long after the entry that adds a class, and only its classes limit a purge.
     let configured =
         agent.features().snapshots.settings().map(|settings| settings.classes).unwrap_or_default();
+    if agent.pod().is_voter {
+        return agent.features().control_reader.needed_from(&configured);
+    }
     if agent.engine().is_some_and(|engine| engine.replica.log().has_added_class(&configured)) {
         return Position(0);
     }

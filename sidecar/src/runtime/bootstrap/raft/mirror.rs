@@ -2,16 +2,20 @@
 //! the broker connection changes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use decree_kafka::{Connection, Guarantee};
 use decree_wire::document::group::{self, Ingest, Publish};
 use decree_wire::group::transactional_id;
+use decree_wire::heartbeat::{ReceivedHeartbeat, reason};
 use decree_wire::position::Incarnation;
 use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
+use tokio::time::sleep;
 
 use crate::agent::Agent;
 use crate::backend::raft::RaftLog;
+use crate::backend::raft::heartbeat::inbox::HeartbeatStore;
 use crate::backend::raft::mirror::kafka::Topic;
 use crate::backend::raft::mirror::kafka::decisions::KafkaDecisions;
 use crate::backend::raft::mirror::kafka::proposals::KafkaProposalSource;
@@ -19,6 +23,11 @@ use crate::backend::raft::mirror::{ingest, publish};
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::config::watcher::State;
 use crate::log::failures::{BlockedOperations, Operation};
+
+/// Interval between checks that an agent can store what is ingested.
+const CONSUMER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// An agent that has missed this many heartbeats is no longer relied on.
+const MISSED_HEARTBEATS: u64 = 5;
 
 /// The configured proposals and decisions topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,7 +41,9 @@ pub(super) struct Topics {
 }
 
 /// Ingests and publishes whenever this member is the leader. Runs until dropped.
-pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) {
+pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis, heartbeats: &HeartbeatStore) {
+    let may_ingest =
+        || !agent.pod().is_voter || has_consumer(&heartbeats.all(), agent.features().document().heartbeat_ms);
     let mut configs = agent.config_updates();
     loop {
         let current = configured_topics(agent, &configs.borrow_and_update().clone(), genesis);
@@ -48,8 +59,24 @@ pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) 
         let lost = &agent.metrics().raft().lost;
         tokio::select! {
             () = changed => {}
-            () = ingest_and_publish(blocked, lost, log, genesis, current.clone()) => {}
+            () = ingest_and_publish(blocked, lost, log, genesis, current.clone(), &may_ingest) => {}
         }
+    }
+}
+
+/// Whether an agent is running and has room for more entries. Until one does, a dedicated voter leaves the proposals on
+/// their topic. Its log could otherwise outgrow the volume of every agent, and none could take a snapshot again.
+fn has_consumer(heartbeats: &[ReceivedHeartbeat], interval_ms: u64) -> bool {
+    heartbeats.iter().any(|ReceivedHeartbeat { heartbeat, age_ms }| {
+        !heartbeat.class.is_empty()
+            && *age_ms <= interval_ms.max(1000).saturating_mul(MISSED_HEARTBEATS)
+            && heartbeat.troubles.iter().all(|trouble| trouble.reason != reason::VOLUME_FULL)
+    })
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(CONSUMER_CHECK_INTERVAL).await;
     }
 }
 
@@ -60,6 +87,7 @@ async fn ingest_and_publish(
     log: &RaftLog,
     genesis: &Genesis,
     wanted: Topics,
+    may_ingest: &(dyn Fn() -> bool + Sync),
 ) {
     let Topics { proposals, not_before_ms, decisions, earlier_ids } = wanted;
     // Clear errors from the previous configuration. They no longer apply, and the tasks that would clear them
@@ -71,7 +99,14 @@ async fn ingest_and_publish(
         match proposals {
             Some(topic) => {
                 let source = KafkaProposalSource::new(topic, lost.clone()).not_before(not_before_ms);
-                ingest::run(log.clone(), Arc::new(source), blocked.clone()).await;
+                let source = Arc::new(source);
+                loop {
+                    wait_until(may_ingest).await;
+                    tokio::select! {
+                        () = ingest::run(log.clone(), source.clone(), blocked.clone()) => {}
+                        () = wait_until(|| !may_ingest()) => blocked.record(Operation::Ingest, None),
+                    }
+                }
             }
             None => std::future::pending().await,
         }
@@ -87,6 +122,20 @@ async fn ingest_and_publish(
         }
     });
     tokio::join!(ingesting, publishing);
+}
+
+/// Checks that this member can reach the group's topics, if it has any.
+pub(super) async fn check_topics(agent: &Agent) -> Result<(), String> {
+    let state = agent.config_updates().borrow().clone();
+    let Some(connection) = connection(agent, &state) else { return Ok(()) };
+    let Some(group) = state.current.as_ref().and_then(|config| config.group.as_ref()) else { return Ok(()) };
+    let proposals = group.ingest.as_ref().map(|ingest| &ingest.topic);
+    let decisions = group.publish.as_ref().map(|publish| &publish.topic);
+    for name in [proposals, decisions].into_iter().flatten() {
+        let topic = Topic { connection: connection.clone(), name: name.clone(), id: None };
+        topic.check_access().await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
 
 /// This agent's connection settings for the configured brokers.
@@ -167,10 +216,24 @@ mod tests {
         blocked.record(Operation::Ingest, Some("topic p is not there".into()));
         blocked.record(Operation::Publish, Some("topic d is not there".into()));
         let lost = Counter::default();
-        let running = ingest_and_publish(&blocked, &lost, &log, &genesis, Topics::default());
+        let running = ingest_and_publish(&blocked, &lost, &log, &genesis, Topics::default(), &|| true);
         assert!(timeout(Duration::from_millis(10), running).await.is_err(), "runs until dropped");
         let remaining: Vec<_> = blocked.troubles().into_iter().map(|trouble| trouble.message).collect();
         assert_eq!(remaining, ["refused"]);
         log.close().await;
+    }
+
+    #[test]
+    fn only_a_running_agent_with_room_is_a_consumer() {
+        use decree_wire::heartbeat::{Heartbeat, Trouble};
+        let is_consumer = |class: &str, age_ms, reason: &str| {
+            let troubles = vec![Trouble { reason: reason.into(), message: String::new() }];
+            let heartbeat = Heartbeat { class: class.into(), troubles, ..Heartbeat::default() };
+            has_consumer(&[ReceivedHeartbeat { heartbeat, age_ms }], 1000)
+        };
+        assert!(is_consumer("a", 0, reason::VOLUME_NEARLY_FULL));
+        assert!(!is_consumer("a", 0, reason::VOLUME_FULL));
+        assert!(!is_consumer("a", 60_000, reason::LAGGING));
+        assert!(!is_consumer("", 0, reason::LAGGING));
     }
 }

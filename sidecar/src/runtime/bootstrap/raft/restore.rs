@@ -23,7 +23,7 @@ use crate::backend::raft::recovery::restore::RestoreRequest;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::types::Member;
 use crate::snapshot::Snapshots;
-use crate::snapshot::catalog::{self, Catalog};
+use crate::snapshot::catalog::Catalog;
 use crate::snapshot::manifest::Lineage;
 
 /// Delay between restore attempts.
@@ -130,8 +130,7 @@ async fn covered_by_snapshots(snapshots: &Snapshots, genesis: &Genesis) -> Optio
     let lineage = Lineage { incarnation: genesis.incarnation.clone(), ancestors: genesis.ancestors.clone() };
     let catalog = Catalog::load(&*snapshots.s3()?.ok()?, lineage).await.ok()?;
     let settings = snapshots.settings()?;
-    let recent = settings.recent(&catalog.snapshots.iter().collect::<Vec<_>>());
-    catalog::trim_bound(&settings.classes, recent.into_iter(), settings.copies())
+    settings.purge_bound(&catalog.snapshots.iter().collect::<Vec<_>>(), settings.copies())
 }
 
 async fn restore_from_topic(

@@ -231,7 +231,9 @@ impl World {
         let both = [current.voters.clone(), voter_sets.clone()].concat();
         if changed {
             assert!(after.difference(&last).count() <= 1 && last.difference(&after).count() <= 1);
-            assert!(after.len() <= last.len().max(wanted), "the voter count must not exceed the desired one");
+            // A single voter hands its leadership to a dedicated one before it gives up its vote.
+            let limit = if self.log_level.is_some() { wanted.max(2) } else { wanted };
+            assert!(after.len() <= last.len().max(limit), "the voter count must not exceed the desired one");
             assert!(!after.is_empty());
         }
         let had_quorum = has_quorum(self, &both);

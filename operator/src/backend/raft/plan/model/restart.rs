@@ -9,7 +9,7 @@ impl World {
     pub(super) fn remove_pod(&mut self, name: &str) {
         let removed = self.pods.remove(name).unwrap();
         self.leader = self.leader.filter(|leader| *leader != removed.id);
-        if self.replicas.is_some() {
+        if self.claim(name).is_some() {
             self.disks.insert(name.to_owned(), removed);
         }
     }
@@ -32,7 +32,7 @@ impl World {
     }
 
     pub(super) fn claim(&self, pod: &str) -> Option<String> {
-        self.replicas.map(|_| format!("state-{pod}"))
+        (self.replicas.is_some() || Self::voter_set().contains(pod)).then(|| format!("state-{pod}"))
     }
 
     /// Whether a voter's next pod reuses its disk and the voter count is not being reduced. Even-sized sets

@@ -7,11 +7,13 @@ use decree_wire::group::{Durability, Genesis, MemberId};
 use decree_wire::member::{Found, Leads, Member, Membership, Other, Place, Role, Surveyed};
 use decree_wire::position::{Incarnation, Position};
 
-use crate::backend::raft::facts::{DecisionsTopic, Facts, Lost, Pod, RecordedMember};
+use crate::backend::raft::facts::{DecisionsTopic, Facts, Lost, Pod, RecordedMember, Voting};
 use crate::backend::raft::name::GroupName;
 use crate::backend::raft::plan::plan;
 use crate::backend::raft::step::{LeaderRequest, Plan, Step};
 use crate::backend::raft::view::quorum;
+use crate::backend::raft::voter_set::VoterSet;
+use crate::backend::raft::voters::{self, Circumstances};
 
 /// An event in the model. Numeric arguments select among the available candidates.
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +103,10 @@ pub(super) struct World {
     pub(super) surveyed: Option<(Incarnation, Surveyed)>,
     /// `status.committed` of a re-created group.
     pub(super) committed: Option<Position>,
+    /// The log's level, which decides whether the group moves to dedicated voters.
+    pub(super) log_level: Option<u32>,
+    /// `status.dedicatedVoters`.
+    pub(super) is_dedicated: bool,
 }
 
 /// An operator's snapshot of the world.
@@ -151,6 +157,7 @@ impl World {
     pub(super) fn apply_event(&mut self, event: ModelEvent) {
         let pods = self.pods.len();
         match event {
+            ModelEvent::Create { name: 8.., .. } if self.log_level.is_some() => self.scale_voters(),
             ModelEvent::Create { zone, name } if pods < 8 => self.create(zone, name),
             ModelEvent::Delete(choice) => self.update_agent(choice, |agent| agent.terminating = true),
             ModelEvent::Remove(choice) => {
@@ -222,6 +229,26 @@ impl World {
             None if name < 4 => format!("set-{name}"),
             None => format!("pod-{}", self.last_id),
         };
+        self.create_named(zone, name);
+    }
+
+    pub(super) fn voter_set() -> VoterSet {
+        VoterSet::of("policy")
+    }
+
+    /// Gives the voters' StatefulSet the pods that the operator wants.
+    pub(super) fn scale_voters(&mut self) {
+        let count = self.facts().facts.voter_pods;
+        for (name, agent) in &mut self.pods {
+            agent.terminating |= Self::voter_set().ordinal(name).is_some_and(|ordinal| ordinal >= count);
+        }
+        for ordinal in 0..count {
+            self.last_id += 1;
+            self.create_named(u8::try_from(ordinal).unwrap(), Self::voter_set().pod(ordinal));
+        }
+    }
+
+    fn create_named(&mut self, zone: u8, name: String) {
         if let Some(disk) = self.disks.remove(&name) {
             let zone = zone % 3;
             let terminating = false;
@@ -253,7 +280,7 @@ impl World {
             claim: self.claim(name),
             answer: (!agent.unresponsive).then(|| self.member_state(name, agent)),
         });
-        let facts = Facts {
+        let mut facts = Facts {
             name: GroupName { namespace: "shop".into(), name: "policy".into() },
             voters: self.voters,
             election_timeout: Duration::from_secs(1),
@@ -273,8 +300,17 @@ impl World {
             decisions: self.published.then(|| self.decisions()),
             pods: pods.collect(),
             fresh: Incarnation(format!("history-{}", self.observations)),
+            voter_set: Self::voter_set(),
             ..Facts::default()
         };
+        let circumstances = Circumstances {
+            is_recorded: self.is_dedicated,
+            is_ephemeral: self.log_level.is_none(),
+            log_level: self.log_level,
+            ..Circumstances::default()
+        };
+        voters::decide(&mut facts, &circumstances);
+        self.is_dedicated |= facts.voting == Voting::Dedicated;
         Observation { facts, version: self.version, changes: self.changes }
     }
 
@@ -328,6 +364,8 @@ impl World {
                 quorum_seen_ms: Some(if quorum { 10 } else { 60_000 }),
                 others: others.map(|id| (*id, other(id))).collect(),
             }),
+            skips: Default::default(),
+            cannot_lead: None,
         }
     }
 
@@ -503,7 +541,7 @@ impl World {
         self.leader = self.leader.filter(|leader| quorum && self.is_reachable(*leader));
         for _ in 0..200 {
             self.elect(0);
-            for choice in 0..8 {
+            for choice in 0..16 {
                 self.advance(choice);
             }
             let observation = self.facts();

@@ -66,6 +66,9 @@ pub(crate) fn record_unaffected(
     skips: &Skips,
     mut stored: UnaffectedClasses,
 ) -> UnaffectedClasses {
+    if let Some(group) = &fetched.group {
+        stored.extend(&group.skips.unaffected);
+    }
     stored.retain(&skips.skipped);
     let Some(log) = log else { return stored };
     for place in skips.skipped.iter().filter(|place| **place == log.place(place.position)) {
