@@ -1177,7 +1177,7 @@ spec:
                   - message: exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint.
                     rule: has(self.replicate) != has(self.apply)
                   - message: compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them.
-                    rule: '!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)'
+                    rule: '!has(self.snapshot) || !has(self.replicate) || !has(self.replicate.rules) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)'
                   - message: rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay.
                     rule: has(self.snapshot) || !has(self.rollout) || !has(self.rollout.strategy) || self.rollout.strategy != 'Handover'
                   - message: rollout.initialState FirstPod requires spec.snapshots and snapshot.http or snapshot.volume, because the other pods must load the first pod's state. Set them, or use EachPod.

@@ -21,7 +21,7 @@ use super::snapshots::{SnapshotSource, VolumeSource};
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.replicate) != has(self.apply)")
     .message("exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint."),
-    validation = Rule::new("!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)")
+    validation = Rule::new("!has(self.snapshot) || !has(self.replicate) || !has(self.replicate.rules) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)")
     .message("compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them."),
     validation = Rule::new("has(self.snapshot) || !has(self.rollout) || !has(self.rollout.strategy) || self.rollout.strategy != 'Handover'")
     .message("rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay."),
