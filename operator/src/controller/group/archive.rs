@@ -16,7 +16,10 @@ pub(super) async fn look_up(queried: &[QueriedPod], peers: &PeerClient) -> Archi
     if has_leader {
         return Archive::Unknown(None);
     }
-    let responding = queried.iter().rfind(|pod| pod.answer.is_some() && !pods::is_terminating(&pod.pod));
+    let responding = queried.iter().filter(|pod| pod.answer.is_some() && !pods::is_terminating(&pod.pod));
+    // A dedicated voter may lack the access that the application's pods have.
+    let responding =
+        responding.max_by_key(|pod| pod.answer.iter().all(|member| member.cannot_lead.is_none()));
     let Some(agent) = responding.and_then(|pod| pod.agent.as_ref()) else {
         return Archive::Unknown(None);
     };

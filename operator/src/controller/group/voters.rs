@@ -55,6 +55,9 @@ pub(super) async fn reconcile(round: Round<'_>, was_blocked: bool) -> Report {
     let Round { group, observed, pods, facts, view, context } = round;
     let mut report = Report::default();
     let Some(engine) = &observed.engine else { return report };
+    if engine.annotations().get(labels::PAUSED).is_some_and(|value| value == "true") {
+        return report;
+    }
     let name = EngineName { namespace: facts.name.namespace.clone(), name: engine.name_any() };
     let result = match facts.voting {
         Voting::Pods => round.remove(&name).await,
