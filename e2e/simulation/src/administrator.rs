@@ -202,10 +202,14 @@ impl Administrator {
         }
     }
 
-    /// `SnapshotFailed` advises deleting a pod that has used up its attempts at one of a snapshot's commands.
+    /// `SnapshotFailed` advises deleting a pod that has used up its attempts at one of a snapshot's commands. It also
+    /// advises restarting one whose journal lacks the commands of a damaged snapshot.
     fn remedy_failed_restore(&mut self, cluster: &mut Cluster) {
         let is_advice = |trouble: &Trouble| {
-            trouble.reason == reason::SNAPSHOT_FAILED && trouble.message.contains("delete the halted pods")
+            trouble.reason == reason::SNAPSHOT_FAILED
+                && ["delete the halted pods", "restart one pod"]
+                    .iter()
+                    .any(|advice| trouble.message.contains(advice))
         };
         if let Some(index) = cluster.pods.iter().position(|pod| pod.troubles().iter().any(is_advice)) {
             self.record(cluster, "remedies by deleting a pod that cannot restore", Position(0));

@@ -36,7 +36,7 @@
 //! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes or stops. The application reacts to errors, leaves streams and exceeds time limits. | Every replica and replay gets the same lines and the same end, and applies a command with the same. No incomplete stream ends without an error. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
 //! | 2,600 to 2,603 | In place of the faults, turns of 150 seconds with keys | Each snapshot stops the keys only once, is stored, and reports its wait for the pacing. |
-//! | 2,700 to 3,199 | Three dedicated voters trim the log in place of the operator, and wait for no agent. They crash and learn of skips late, and sidecars stay down for up to 20 seconds. | All of the above, in the features that these seeds have |
+//! | 2,700 to 3,199 | Three dedicated voters trim the log in place of the operator, and wait for no agent. They crash and learn of skips late, and sidecars stay down until a trim has overtaken them. | All of the above, in the features that these seeds have |
 //! | The last 1,200 of every 4,800 | An old protocol level, which is raised under load in two thirds of them | All of the above |
 //!
 //! **If a seed fails, fix the product.** A check may exempt only what docs/guarantees.md states as a limit:

@@ -18,7 +18,7 @@ use crate::operator::Operator;
 use crate::pod::Pod;
 use crate::scenario::ROLLING;
 use crate::scheduler::{Owner, Step};
-use crate::voters::Voters;
+use crate::voters::{self, Voters};
 use crate::workload::Workload;
 use crate::world::{Report, World};
 use crate::{
@@ -92,6 +92,9 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     if run.cluster.world.lock().scenario.shares_state {
         run.diverge_once_more(&mut clients).await?;
         run.converge(RECOVERY_TIMEOUT * factor).await?;
+    }
+    if run.cluster.world.lock().scenario.has_voters {
+        run.trim_past_an_agent(&mut clients).await?;
     }
     // Not in every run, because a new snapshot spares the last pods the replay of the faults.
     if run.cluster.pods.iter().any(liveness::has_alarm) || run.cluster.once_in(2) {
@@ -271,6 +274,15 @@ impl Run {
         long_turns::finish(&mut self.cluster.world.lock());
         self.is_unattended = false;
         self.verdict()
+    }
+
+    /// Serves without one agent, so that the voters trim the entries that it needs.
+    async fn trim_past_an_agent(&mut self, clients: &mut Clients) -> Result<(), String> {
+        let Some(returns_at) = voters::leave_agent_behind(&mut self.cluster) else { return Ok(()) };
+        while simulation::now() < returns_at {
+            self.serve(clients, 1).await?;
+        }
+        self.converge(RECOVERY_TIMEOUT).await
     }
 
     async fn serve(&mut self, clients: &mut Clients, ticks: u32) -> Result<(), String> {

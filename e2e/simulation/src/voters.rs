@@ -28,6 +28,7 @@ const KILL_RATE: f64 = 0.02;
 /// The probability in a tick that an agent's sidecar stops for a while, and the range of that time.
 const OUTAGE_RATE: f64 = 0.02;
 const OUTAGE_SECONDS: Range<u64> = 5..20;
+const LONG_OUTAGE: Duration = Duration::from_secs(45);
 /// About how many ticks a change of the Secret takes to reach a voter.
 const SECRET_DELAY_TICKS: u32 = 20;
 
@@ -167,6 +168,12 @@ impl VoterPod {
     }
 }
 
+/// Keeps a sidecar down for several snapshots of its peers, if any has peers. Returns when it starts again.
+pub(crate) fn leave_agent_behind(cluster: &mut Cluster) -> Option<Duration> {
+    let index = cluster.pods.iter().position(|pod| cluster.members(pod.class()).count() > 1)?;
+    Some(stop_sidecar(cluster, index, LONG_OUTAGE))
+}
+
 /// Sometimes keeps a sidecar down while its application runs, so that a trim can overtake its journal.
 fn interrupt_agent(cluster: &mut Cluster) {
     let is_due = cluster.world.lock().injects(OUTAGE_RATE);
@@ -175,8 +182,13 @@ fn interrupt_agent(cluster: &mut Cluster) {
     }
     let index = cluster.random_pod();
     let outage = Duration::from_secs(cluster.world.lock().rng.u64(OUTAGE_SECONDS));
+    stop_sidecar(cluster, index, outage);
+}
+
+fn stop_sidecar(cluster: &mut Cluster, index: usize, outage: Duration) -> Duration {
     cluster.kill_sidecar(index);
     let pod = &mut cluster.pods[index];
     tracing::info!(parent: &pod.span, "the sidecar is down for {outage:?}");
     pod.starts_at = pod.starts_at.max(simulation::now() + outage);
+    pod.starts_at
 }

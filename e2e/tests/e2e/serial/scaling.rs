@@ -103,6 +103,11 @@ fn start(namespace: &Namespace, workload: Workload) -> Result<Client> {
     if workload == Workload::StatefulSet {
         engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
         pods = manifests::persistent(pods, VOLUME);
+    } else {
+        // A ReplicaSet also removes the pods that clients are connected to. Like any application, this one must then
+        // outlive its endpoints.
+        let container = &mut pods["spec"]["template"]["spec"]["containers"][0];
+        container["lifecycle"] = json!({"preStop": {"sleep": {"seconds": 3}}});
     }
     let mut group = manifests::group(ENGINE, VOTERS);
     // The leader gets no more of the machine than each of the other 59 containers.

@@ -19,7 +19,10 @@ use super::{
 use crate::serial::operator;
 
 const ENGINE: &str = "moving";
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The operator runs for this long between two looks at the group, which is too short for a second step.
+const TIME_SLICE: Duration = Duration::from_millis(2);
+/// Three new learners and three promotions. The transfer of leadership may coincide with one of them.
+const STEPS: usize = 6;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -109,32 +112,51 @@ fn move_with_kills(namespace: &Namespace) -> Result<()> {
     wait_log_level(namespace, ENGINE, decree_wire::PROTOCOL_LEVEL)?;
     namespace
         .wait("the voters' StatefulSet", TIMEOUT, || Ok(namespace.list_json("statefulsets", "")?.pop()))?;
-    let mut operators = replace_operator(cluster, &operator::processes(cluster)?)?;
-    let mut deadline = Instant::now() + TIMEOUT;
+    let replicas = operator::processes(cluster)?.len();
+    operator::kill(cluster)?;
+    let mut kills = 0;
     while !stage.is_complete() {
-        ensure!(Instant::now() < deadline, "the move is stuck at {stage:?}");
-        let next = Stage::of(&witness)?;
-        if next != stage {
-            operators = replace_operator(cluster, &operators)?;
-            println!("killed the operator at {next:?}");
-            deadline = Instant::now() + TIMEOUT;
-            stage = next;
-        }
-        std::thread::sleep(POLL_INTERVAL);
+        let operators = replace_operator(cluster, replicas)?;
+        println!("killed the operator at {stage:?}");
+        kills += 1;
+        stage = run_one_step(cluster, &operators, &witness, &stage)?;
     }
+    replace_operator(cluster, replicas)?;
+    ensure!(kills >= STEPS, "the operator was killed only {kills} times");
     Ok(())
 }
 
-/// Kills the replicas, and returns their successors as soon as they run. New pods spare those the kubelet's backoff.
-fn replace_operator(cluster: &TestCluster, processes: &[ContainerProcess]) -> Result<Vec<ContainerProcess>> {
-    processes.iter().try_for_each(ContainerProcess::kill)?;
-    let delete = |arguments: &[&str]| cluster.kubectl(&[&["-n", NAMESPACE, "delete"], arguments].concat());
-    delete(&["pods", "--selector=app.kubernetes.io/component=operator", "--force", "--grace-period=0"])?;
-    let successors = decree_e2e::util::wait::until("new operators", TIMEOUT, || {
+/// Lets the new operators take over, runs them in slices until the group has changed, and kills them.
+fn run_one_step(
+    cluster: &TestCluster,
+    operators: &[ContainerProcess],
+    witness: &Agent,
+    before: &Stage,
+) -> Result<Stage> {
+    let stop = || operators.iter().map(ContainerProcess::stop).collect::<Result<Vec<_>>>();
+    let mut stopped = stop()?;
+    cluster.kubectl(&["-n", NAMESPACE, "delete", "lease", RELEASE, "--ignore-not-found"])?;
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let stage = Stage::of(witness)?;
+        if stage != *before {
+            return operators.iter().try_for_each(ContainerProcess::kill).map(|()| stage);
+        }
+        ensure!(Instant::now() < deadline, "the move is stuck at {stage:?}");
+        drop(stopped);
+        std::thread::sleep(TIME_SLICE);
+        stopped = stop()?;
+        std::thread::sleep(4 * TIME_SLICE);
+    }
+}
+
+/// Deletes the pods of killed replicas, which spares them the kubelet's backoff. Returns their successors, which still wait
+/// for the Lease.
+fn replace_operator(cluster: &TestCluster, replicas: usize) -> Result<Vec<ContainerProcess>> {
+    let selector = "--selector=app.kubernetes.io/component=operator";
+    cluster.kubectl(&["-n", NAMESPACE, "delete", "pods", selector, "--force", "--grace-period=0"])?;
+    decree_e2e::util::wait::until("new operators", TIMEOUT, || {
         let successors = operator::processes(cluster)?;
-        Ok((successors.len() == processes.len()).then_some(successors))
-    })?;
-    // They wait for the killed leader's Lease until now, so none has taken a step unobserved.
-    delete(&["lease", RELEASE])?;
-    Ok(successors)
+        Ok((successors.len() == replicas).then_some(successors))
+    })
 }
