@@ -133,6 +133,15 @@ pub fn transactional_id(engine: &EngineName, incarnation: &Incarnation) -> Strin
     format!("decree.{}.{}.{incarnation}", engine.namespace, engine.name)
 }
 
+/// Identifies a Raft log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LogId {
+    /// The term in which the entry was appended.
+    pub term: u64,
+    /// The Raft index.
+    pub index: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::document::skips::SkipRecord;
-use crate::group::{Genesis, MemberId};
+use crate::group::{Genesis, LogId, MemberId};
 use crate::position::{Incarnation, Position};
 use crate::settings::Settings;
 
@@ -144,15 +144,6 @@ pub enum Role {
     Candidate,
     /// A voter that believes it is the leader.
     Leader,
-}
-
-/// Identifies a Raft log entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct LogId {
-    /// The term in which the entry was appended.
-    pub term: u64,
-    /// The Raft index.
-    pub index: u64,
 }
 
 /// A group's membership configuration.

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::group::Genesis;
-use crate::member::LogId;
+use crate::group::{Genesis, LogId};
 use crate::position::Position;
 
 /// The value of a `snapshot` control entry. It changes no replica's state.

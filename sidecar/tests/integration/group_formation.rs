@@ -13,11 +13,11 @@ mod stale_disk;
 use std::net::SocketAddr;
 
 use decree_sidecar::backend::raft::transport::rpc::{RpcEnvelope, RpcRequest};
-use decree_wire::group::{Durability, Genesis, MemberId};
+use decree_wire::group::{Durability, Genesis, LogId, MemberId};
 use decree_wire::heartbeat::ReceivedHeartbeat;
 use decree_wire::member::{
-    HandOver, Initialize, Join, Learner, LogId, Member, Membership, Ordered, Place, Promote, Remove, Role,
-    Scan, Scanned, Settle, Timings, path,
+    HandOver, Initialize, Join, Learner, Member, Membership, Ordered, Place, Promote, Remove, Role, Scan,
+    Scanned, Settle, Timings, path,
 };
 use decree_wire::position::{Incarnation, Position};
 

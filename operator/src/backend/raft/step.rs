@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use decree_wire::group::{Genesis, MemberId};
-use decree_wire::member::{LogId, Place};
+use decree_wire::group::{Genesis, LogId, MemberId};
+use decree_wire::member::Place;
 use decree_wire::position::{Incarnation, Position};
 
 use super::facts::Lost;

@@ -8,8 +8,8 @@
 //!    topic.
 
 use decree_wire::ancestor;
-use decree_wire::group::{Durability, Genesis, MemberId};
-use decree_wire::member::{LogId, Member, Surveyed};
+use decree_wire::group::{Durability, Genesis, LogId, MemberId};
+use decree_wire::member::{Member, Surveyed};
 use decree_wire::position::Position;
 
 use super::survivors::{self, Survivor, belongs, waiting};

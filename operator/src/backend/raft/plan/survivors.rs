@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use decree_wire::group::Genesis;
-use decree_wire::member::{LogId, Member};
+use decree_wire::group::{Genesis, LogId};
+use decree_wire::member::Member;
 use decree_wire::position::Incarnation;
 
 use super::wait::no_quorum;

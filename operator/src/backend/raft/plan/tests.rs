@@ -11,8 +11,8 @@ mod voters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use decree_wire::group::{Durability, Genesis, MemberId};
-use decree_wire::member::{Leads, LogId, Member, Membership, Other, Place, Role};
+use decree_wire::group::{Durability, Genesis, LogId, MemberId};
+use decree_wire::member::{Leads, Member, Membership, Other, Place, Role};
 use decree_wire::position::{Incarnation, Position};
 
 use super::plan;

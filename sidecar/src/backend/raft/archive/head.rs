@@ -1,7 +1,6 @@
 //! The object that lists the archived log. Every change to it is a conditional PUT.
 
-use decree_wire::group::Genesis;
-use decree_wire::member::LogId;
+use decree_wire::group::{Genesis, LogId};
 use decree_wire::{ancestor, snapshot};
 use serde::{Deserialize, Serialize};
 

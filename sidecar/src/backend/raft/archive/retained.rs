@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use decree_wire::member::LogId;
+use decree_wire::group::LogId;
 use serde::{Deserialize, Serialize};
 
 use crate::backend::raft::storage::prefix::Checkpoint;

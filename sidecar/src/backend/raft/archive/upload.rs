@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use decree_wire::ancestor;
-use decree_wire::group::Genesis;
-use decree_wire::member::LogId;
+use decree_wire::group::{Genesis, LogId};
 use decree_wire::position::Position;
 
 use super::head::{BACKUP, HEAD, Head};

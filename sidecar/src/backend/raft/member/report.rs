@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_wire::PROTOCOL_LEVEL;
-use decree_wire::group::MemberId;
-use decree_wire::member::{Leads, LogId, Member, Membership, Other, Place, Role, Timings};
+use decree_wire::group::{LogId, MemberId};
+use decree_wire::member::{Leads, Member, Membership, Other, Place, Role, Timings};
 
 use super::LocalMember;
 use crate::backend::raft::storage::genesis::Genesis;

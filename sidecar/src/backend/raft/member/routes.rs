@@ -7,11 +7,11 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
 use decree_wire::control::Control;
-use decree_wire::group::MemberId;
+use decree_wire::group::{LogId, MemberId};
 use decree_wire::heartbeat::ReceivedHeartbeat;
 use decree_wire::member::{
-    Find, Found, HandOver, Hold, Initialize, Join, Learner, LogId, Member, Ordered, Place, Places, Promote,
-    Recover, Remove, Role, Scan, Scanned, Settle, Survey, Surveyed, path,
+    Find, Found, HandOver, Hold, Initialize, Join, Learner, Member, Ordered, Place, Places, Promote, Recover,
+    Remove, Role, Scan, Scanned, Settle, Survey, Surveyed, path,
 };
 use decree_wire::settings::Settings;
 use http::StatusCode;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use decree_wire::group::{Genesis, MemberId};
-use decree_wire::member::{LogId, Membership, Place};
+use decree_wire::group::{Genesis, LogId, MemberId};
+use decree_wire::member::{Membership, Place};
 
 use super::world::{Agent, World};
 use crate::backend::raft::step::LeaderRequest;

@@ -1,8 +1,8 @@
 //! How the model's members handle recovery requests that end one epoch and start the next.
 
 use decree_wire::ancestor;
-use decree_wire::group::{Genesis, MemberId};
-use decree_wire::member::{LogId, Membership, Surveyed};
+use decree_wire::group::{Genesis, LogId, MemberId};
+use decree_wire::member::{Membership, Surveyed};
 use decree_wire::position::{Incarnation, Position};
 
 use super::world::{Agent, World, place};

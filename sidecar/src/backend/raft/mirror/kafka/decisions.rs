@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use decree_kafka::{Admin, Guarantee, Mirror, NewRecord, Record, Sent};
-use decree_wire::member::{LogId, Surveyed};
+use decree_wire::group::LogId;
+use decree_wire::member::Surveyed;
 use decree_wire::position::Position;
 
 use super::read_back::RangeReader;
