@@ -29,7 +29,7 @@ fn an_engine_survives_a_broker_kill_and_reports_a_truncated_topic() -> Result<()
     })
 }
 
-/// Creates the engine with a wrong CA, a wrong token and no consent to one bookie, and corrects one after the other.
+/// Creates the engine with a wrong CA, no consent to one bookie and a wrong token, and corrects one after the other.
 fn start(namespace: &Namespace) -> Result<()> {
     let cluster = namespace.cluster();
     namespace.start_s3()?;
@@ -51,11 +51,12 @@ fn start(namespace: &Namespace) -> Result<()> {
     namespace.apply(&engine.to_string())?;
     namespace.wait_engine_reason(ENGINE, "UntrustedCertificate", TIMEOUT)?;
     trust(cluster.pulsar_ca())?;
-    namespace.wait_engine_reason(ENGINE, "PulsarUnauthorized", TIMEOUT)?;
-    namespace.apply_secret("pulsar-operator", &[("token", TOKEN)])?;
     namespace.wait_engine_reason(ENGINE, "SingleCopy", TIMEOUT)?;
     engine["spec"]["pulsar"]["allowSingleCopy"] = json!(true);
     namespace.apply(&engine.to_string())?;
+    // This broker's admin API treats a wrong token as none, so it is first refused when the log starts.
+    namespace.wait_engine_reason(ENGINE, "PulsarUnauthorized", TIMEOUT)?;
+    namespace.apply_secret("pulsar-operator", &[("token", TOKEN)])?;
     let ready = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
     ensure!(ready["status"]["order"] == "pulsar", "{}", ready["status"]);
     let retention =
