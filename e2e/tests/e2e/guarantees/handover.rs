@@ -131,7 +131,8 @@ fn the_old_pods_continue_when_the_new_one_is_killed_and_its_replacement_takes_ov
                     Client::new(format!("http://{address}:{APPROVER_PORT}")).get_json("/release")?;
                 }
             }
-            release.ensure_rolled_out(1).map(Some)
+            // The first activation was that of the initial state.
+            release.ensure_rolled_out(2).map(Some)
         })?;
         release.wait_activation(NEW_LIMIT)?;
         release.undo()?;
