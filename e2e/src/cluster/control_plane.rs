@@ -164,7 +164,7 @@ pub(crate) fn volumes(cluster: &TestCluster) -> Result<String> {
     Ok(format!("mount --bind {} {fixed}", source.display()))
 }
 
-/// Stands in for `fsGroup`, which does not apply to hostPath volumes. The provisioner creates them for root, with mode 0750.
+/// Emulates `fsGroup`, which does not apply to hostPath volumes. The provisioner creates them for root, with mode 0750.
 fn volume_permissions(cluster: &TestCluster) -> Program {
     let name = "volume-permissions";
     Program::new(name, "switch", "bash")

@@ -49,7 +49,7 @@ pub(super) fn topics(
 
 /// Starts the log once its ack quorum is known to be enough.
 ///
-/// A tenant's admin can read the brokers' default only from an existing topic. The index topic stands in for a missing
+/// A tenant's admin can read the brokers' default only from an existing topic. The index topic is read instead of a missing
 /// log topic, because creating that would open a ledger which keeps its quorum after the policy is raised.
 fn plan_start(pulsar: &Pulsar, topics: &ObservedTopics, plan: &mut Plan) {
     let existing = |name: &str| topics.mirrored.get(name).and_then(Option::as_ref);
