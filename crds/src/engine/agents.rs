@@ -52,7 +52,7 @@ pub struct Agent {
     /// `replicate.rules[].compact`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,
-    /// How a new revision of the application takes over. Default: it replays earlier commands. See
+    /// How a new revision of the application takes over. Default: other code never replays earlier commands. See
     /// docs/how-to/rollouts.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
@@ -107,7 +107,17 @@ impl Agent {
 
     /// The rollout settings, if the strategy is `Handover`.
     pub fn handover(&self) -> Option<&Rollout> {
-        self.rollout.as_ref().filter(|rollout| rollout.strategy == Strategy::Handover)
+        self.rollout.as_ref().filter(|rollout| rollout.strategy == Some(Strategy::Handover))
+    }
+
+    /// Whether no strategy is set, so that only the code that applied the earlier commands may replay them.
+    pub fn follows_code(&self) -> bool {
+        self.rollout.as_ref().is_none_or(|rollout| rollout.strategy.is_none())
+    }
+
+    /// Whether other code takes over by a handover.
+    pub fn hands_over(&self) -> bool {
+        self.handover().is_some() || self.follows_code() && self.snapshot.is_some()
     }
 
     /// Whether `rollout.initialState` is `FirstPod`, which is the default wherever it is valid.

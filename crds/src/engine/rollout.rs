@@ -9,11 +9,16 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rollout {
-    /// Replay: a new pod replays earlier commands with its own code. Handover: the active pods stop and take a
-    /// snapshot, from which the new revision continues. Handover requires `snapshot`. Default: Replay.
-    #[serde(default)]
-    pub strategy: Strategy,
-    /// With Handover, the revision that should be active: the value of its pods' annotation
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// Where a new revision's state comes from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<Strategy>,
+    /// Without `strategy`, the variables, annotations, containers and volumes of the pod template that do not count as
+    /// code, such as `LOG_LEVEL`. A name that ends in `*` is a prefix. No command's result may depend on them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 317)))]
+    pub ignore: Vec<String>,
+    /// With handovers, the revision that should be active: the value of its pods' annotation
     /// `decree.dev/revision`. Required unless one Deployment or StatefulSet owns all pods of the class.
     /// Default: the revision that the class's Deployment or StatefulSet is rolling out.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,11 +37,13 @@ pub struct Rollout {
     pub timeout: Option<Duration>,
 }
 
-/// Where a new revision's state comes from.
-#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Where a new revision's state comes from. Replay: a new pod replays earlier commands with its own code. Handover: at
+/// every change of the pod template, the active pods stop and take a snapshot, from which the new revision continues.
+/// Handover requires the class's `snapshot`. Default: pods with the same code replay. Other code takes over by a
+/// handover if the class has `snapshot`, and otherwise waits for the annotation `decree.dev/accept-code`.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
     /// It replays earlier commands.
-    #[default]
     Replay,
     /// It loads a snapshot that the previous revision takes when it stops.
     Handover,
