@@ -72,6 +72,8 @@ pub enum LogCapability {
     Generator8,
     /// The entries of recorded calls do not count toward the deduplication window.
     UncountedCalls,
+    /// A handover can name the agent that provides its state, which has stored most of that beforehand.
+    PreparedHandovers,
     /// The sidecar can run as a dedicated voter, and members store the skips beside the log.
     DedicatedVoters,
 }
@@ -97,6 +99,7 @@ impl LogCapability {
             | Self::StartupSeed
             | Self::Generator8
             | Self::UncountedCalls
+            | Self::PreparedHandovers
             | Self::DedicatedVoters => 23,
         }
     }
