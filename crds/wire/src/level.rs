@@ -76,6 +76,8 @@ pub enum LogCapability {
     PreparedHandovers,
     /// The sidecar can run as a dedicated voter, and members store the skips beside the log.
     DedicatedVoters,
+    /// Agents note the responses on which they agree. A replay halts at another response, or at a call without a record.
+    StrictReplays,
 }
 
 impl LogCapability {
@@ -100,6 +102,7 @@ impl LogCapability {
             | Self::Generator8
             | Self::UncountedCalls
             | Self::PreparedHandovers
+            | Self::StrictReplays
             | Self::DedicatedVoters => 23,
         }
     }
