@@ -29,6 +29,8 @@ const RESPONSE_FORMAT: u8 = 1;
 const ROUTES_FORMAT: u8 = 2;
 /// That byte if its direct addresses follow those.
 const DIRECT_FORMAT: u8 = 3;
+/// That byte if [`StoredCommand::strict_generation`] follows those.
+const STRICT_FORMAT: u8 = 4;
 
 /// A command that the application processed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub(crate) struct StoredCommand {
     pub(crate) calls: StoredCalls,
     /// `None` if a restore does not compare the response.
     pub(crate) response: Option<OriginalResponse>,
+    /// The digests' generation at the command, if a restore that differs from it must halt.
+    pub(crate) strict_generation: Option<u64>,
     pub(crate) command: Command,
 }
 
@@ -126,6 +130,7 @@ impl StoredCommand {
             aborted_status,
             calls,
             response,
+            strict_generation,
             command,
         } = self;
         let Command {
@@ -161,6 +166,10 @@ impl StoredCommand {
         };
         let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
         let encoded = match (response, aborted_status) {
+            response if let Some(generation) = strict_generation => {
+                let tail = (STRICT_FORMAT, response, &calls.routed, &calls.direct, generation);
+                postcard::to_stdvec(&(layout, trailer, &calls, tail))
+            }
             response if !calls.direct.is_empty() => {
                 let tail = (DIRECT_FORMAT, response, &calls.routed, &calls.direct);
                 postcard::to_stdvec(&(layout, trailer, &calls, tail))
@@ -185,6 +194,7 @@ impl StoredCommand {
         let (stored, rest): (Layout, _) = postcard::take_from_bytes(record).map_err(io::Error::other)?;
         let (Trailer { failed, stream_stop }, rest) = take_or_default(rest)?;
         let (mut calls, rest): (StoredCalls, _) = take_or_default(rest)?;
+        let mut strict_generation = None;
         let (response, aborted_status) = match rest {
             [RESPONSE_FORMAT, rest @ ..] => postcard::from_bytes(rest).map_err(io::Error::other)?,
             [ROUTES_FORMAT, rest @ ..] => {
@@ -196,6 +206,14 @@ impl StoredCommand {
                 let (response, routed, direct) = postcard::from_bytes(rest).map_err(io::Error::other)?;
                 calls.routed = routed;
                 calls.direct = direct;
+                response
+            }
+            [STRICT_FORMAT, rest @ ..] => {
+                let (response, routed, direct, generation) =
+                    postcard::from_bytes(rest).map_err(io::Error::other)?;
+                calls.routed = routed;
+                calls.direct = direct;
+                strict_generation = Some(generation);
                 response
             }
             _ => (None, None),
@@ -214,6 +232,7 @@ impl StoredCommand {
             aborted_status,
             calls,
             response,
+            strict_generation,
             command: Command {
                 kind: stored.kind,
                 time: stored.time,
@@ -300,6 +319,14 @@ mod tests {
     }
 
     #[test]
+    fn format_4_adds_the_generation_and_is_stable() {
+        let stored = StoredCommand { strict_generation: Some(9), ..StoredCommand::default() };
+        let bytes = [&[0; 18][..], b"\x04\0\0\0\0\0\0\x09"].concat();
+        assert_eq!(stored.clone().encode().unwrap(), bytes);
+        assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
+    }
+
+    #[test]
     fn format_2_adds_the_routes_and_is_stable() {
         let routed = Routes::from([("u".into(), "http://a".into())]);
         let stored = StoredCommand {
@@ -316,6 +343,7 @@ mod tests {
                 ..StoredCalls::default()
             },
             response: None,
+            strict_generation: None,
             command: Command::default(),
         };
         let bytes =

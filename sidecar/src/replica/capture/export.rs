@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_wire::control::Control;
 use decree_wire::document::skips::Place;
 use decree_wire::entry::Body;
+use decree_wire::level::LogCapability;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use futures::future::BoxFuture;
@@ -198,6 +199,7 @@ impl ReplicaExport {
         let Some(past) = self.journal.delivered(place.position)? else { return Ok(None) };
         let aborted_status = if past.is_incomplete { aborted_status(place.position, records)? } else { None };
         let is_stopped = past.is_incomplete && aborted_status.is_none();
+        let is_strict = entry.settings.log.has(LogCapability::StrictReplays);
         Ok(Some(StoredCommand {
             position: place.position,
             log_time: place.log_time,
@@ -209,6 +211,7 @@ impl ReplicaExport {
             response: past
                 .response
                 .map(|response| original_response(response, command, &entry.settings.class)),
+            strict_generation: is_strict.then_some(entry.settings.class.digest_generation),
             command: command.clone(),
         }))
     }
