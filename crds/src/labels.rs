@@ -43,6 +43,8 @@ pub const SKIP: &str = "decree.dev/skip";
 pub const RESET_DIGESTS: &str = "decree.dev/reset-digests";
 /// Engine annotation with a position. Accepts that replays differ from the recorded history up to there.
 pub const ACCEPT_REPLAY: &str = "decree.dev/accept-replay";
+/// Engine annotation with the names of [code](decree_wire::code) that may replay what other code has applied.
+pub const ACCEPT_CODE: &str = "decree.dev/accept-code";
 /// Engine annotation with a [`decree_wire::resync::Resync`]. Makes one pod's state that of its whole class.
 pub const RESYNC: &str = "decree.dev/resync";
 /// Engine annotation with a numbered request to skip or resend a subscription's events, or to resume it.

@@ -1047,10 +1047,20 @@ spec:
                       type: object
                     rollout:
                       description: |-
-                        How a new revision of the application takes over. Default: it replays earlier commands. See
+                        How a new revision of the application takes over. Default: other code never replays earlier commands. See
                         docs/how-to/rollouts.md.
                       nullable: true
                       properties:
+                        ignore:
+                          description: |-
+                            Without `strategy`, the variables, annotations, containers and volumes of the pod template that do not count as
+                            code, such as `LOG_LEVEL`. A name that ends in `*` is a prefix. No command's result may depend on them.
+                          items:
+                            maxLength: 317
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          type: array
                         initialState:
                           description: |-
                             Where the pods of a new engine get their state. EachPod: every pod starts with an empty state. FirstPod: one
@@ -1064,7 +1074,7 @@ spec:
                           type: string
                         revision:
                           description: |-
-                            With Handover, the revision that should be active: the value of its pods' annotation
+                            With handovers, the revision that should be active: the value of its pods' annotation
                             `decree.dev/revision`. Required unless one Deployment or StatefulSet owns all pods of the class.
                             Default: the revision that the class's Deployment or StatefulSet is rolling out.
                           maxLength: 253
@@ -1074,11 +1084,14 @@ spec:
                           type: string
                         strategy:
                           description: |-
-                            Replay: a new pod replays earlier commands with its own code. Handover: the active pods stop and take a
-                            snapshot, from which the new revision continues. Handover requires `snapshot`. Default: Replay.
+                            Where a new revision's state comes from. Replay: a new pod replays earlier commands with its own code. Handover: at
+                            every change of the pod template, the active pods stop and take a snapshot, from which the new revision continues.
+                            Handover requires the class's `snapshot`. Default: pods with the same code replay. Other code takes over by a
+                            handover if the class has `snapshot`, and otherwise waits for the annotation `decree.dev/accept-code`.
                           enum:
                           - Replay
                           - Handover
+                          nullable: true
                           type: string
                         timeout:
                           description: |-

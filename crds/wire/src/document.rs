@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::code::CodeGate;
 use crate::position::{EngineName, Position};
 use crate::rollout::{Rollout, StateSharing};
 use crate::settings::Settings;
@@ -100,7 +101,10 @@ pub struct Document {
     /// The classes whose diverged agents keep serving.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub report_divergence: Vec<String>,
-    /// The classes whose rollout strategy is `Handover`, by name.
+    /// The classes whose commands other code must not replay, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub code_gates: BTreeMap<String, CodeGate>,
+    /// The classes that use handovers, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub rollouts: BTreeMap<String, Rollout>,
     /// The classes that share their first start or have a request for a resync, by name.

@@ -310,6 +310,8 @@ pub mod reason {
     pub const AWAITING_HANDOVER: &str = "AwaitingHandover";
     /// The handover to the agent's revision was aborted.
     pub const HANDOVER_FAILED: &str = "HandoverFailed";
+    /// Other code has applied the class's commands, and the class cannot hand over.
+    pub const CODE_CHANGED: &str = "CodeChanged";
     /// The agent applies nothing more, because another revision is active or it has saved its state to stop.
     pub const RETIRED: &str = "Retired";
     /// A command is held until a skip is decided.

@@ -78,6 +78,8 @@ pub enum LogCapability {
     DedicatedVoters,
     /// Agents note the responses on which they agree. A replay halts at another response, or at a call without a record.
     StrictReplays,
+    /// Settings and the notes of handovers can record a class's [code](crate::code).
+    CodeHashes,
 }
 
 impl LogCapability {
@@ -103,6 +105,7 @@ impl LogCapability {
             | Self::UncountedCalls
             | Self::PreparedHandovers
             | Self::StrictReplays
+            | Self::CodeHashes
             | Self::DedicatedVoters => 23,
         }
     }

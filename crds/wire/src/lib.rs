@@ -6,12 +6,13 @@
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`spelling`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`level`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
-//! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`], [`rollout`], [`resync`] |
+//! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`], [`code`], [`rollout`], [`resync`] |
 //! | Sidecar to operator | [`heartbeat`], [`direct_call`], [`comparison`], [`pacing`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
 
 pub mod ancestor;
 pub mod attributes;
+pub mod code;
 pub mod command;
 pub mod comparison;
 pub mod control;

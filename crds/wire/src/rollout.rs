@@ -18,7 +18,7 @@ pub fn is_revision(name: &str) -> bool {
     (1..=MAX_REVISION).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// The configuration of a class whose rollout strategy is `Handover`.
+/// The configuration of a class that uses handovers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rollout {

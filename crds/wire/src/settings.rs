@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::OLDEST_WRITTEN_LEVEL;
+use crate::code::CodeSettings;
 use crate::entropy::EntropyKey;
 use crate::hook::Capability;
 use crate::hook::direct::DirectAddresses;
@@ -343,6 +344,9 @@ pub struct ClassExtensions {
     /// Only the [active revision](crate::rollout) applies commands.
     #[serde(skip_serializing_if = "is_false")]
     pub handover: bool,
+    /// Set if other code must not replay the class's commands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<Box<CodeSettings>>,
     /// No agent applies a later entry until one has stored the snapshot from which all others start. Only a log's first
     /// settings have this.
     #[serde(skip_serializing_if = "is_false")]

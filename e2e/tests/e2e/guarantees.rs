@@ -8,6 +8,7 @@ mod acls;
 mod admission;
 mod apply;
 mod backup;
+mod changed_code;
 mod cli;
 mod conflict_free;
 mod credentials;

@@ -7,6 +7,7 @@
 //! ```
 //! No I/O. The webhook supplies the inputs and returns the result to the API server.
 
+mod code;
 pub mod container;
 mod hook;
 pub mod injection;
@@ -28,6 +29,7 @@ pub(crate) mod warnings;
 use std::borrow::Borrow;
 
 use decree_crds::DecisionEngine;
+use decree_crds::engine::agents::Agent;
 use json_patch::Patch;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -111,7 +113,7 @@ pub(crate) fn complete_patch<E: Borrow<DecisionEngine>>(
     if agent.is_some_and(service_account::is_needed) {
         patch.0.extend(patch::mount_service_account(pod).0);
     }
-    if agent.is_some_and(|agent| agent.handover().is_some()) {
+    if agent.is_some_and(Agent::hands_over) {
         patch.0.extend(patch::await_drain(pod, injection).0);
     }
     patch

@@ -109,7 +109,7 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     let mut quotas = QuotaReport::default();
     let (mut plan, applied, rollouts) = match validate::validate(&fetched.object) {
         Ok(engine) => {
-            let pods = rollout::pods_of(&engine, &fetched, |class| class.settings.extensions.handover);
+            let pods = rollout::workload_pods(&engine, &fetched);
             let workloads = Box::pin(Workloads::read(&context.client, &name.namespace, &pods)).await;
             let rollouts = rollout::plan(&engine, &fetched, &workloads);
             let plan = plan::plan_with_rollouts(&engine, &fetched, &rollouts);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use decree_crds::labels;
+use decree_wire::code::{CODE_VARIABLE, Code};
 use decree_wire::pod::CONTAINER;
 use decree_wire::rollout::REVISION_VARIABLE;
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -50,7 +51,16 @@ pub fn sidecar(pod: &Pod) -> Option<&Container> {
 
 /// The revision that the pod's sidecar was given.
 pub(crate) fn revision(pod: &Pod) -> Option<String> {
-    let variable = sidecar(pod)?.env.iter().flatten().rfind(|variable| variable.name == REVISION_VARIABLE)?;
+    sidecar_variable(pod, REVISION_VARIABLE)
+}
+
+/// The code that the pod's sidecar was given. `None` if an older release injected it.
+pub(crate) fn code(pod: &Pod) -> Option<Code> {
+    serde_json::from_str(&sidecar_variable(pod, CODE_VARIABLE)?).ok()
+}
+
+fn sidecar_variable(pod: &Pod, name: &str) -> Option<String> {
+    let variable = sidecar(pod)?.env.iter().flatten().rfind(|variable| variable.name == name)?;
     Some(variable.value.as_ref()?.replace("$$", "$"))
 }
 

@@ -13,9 +13,9 @@ pub fn obstacle(agent: &Agent, with_release: bool) -> Option<String> {
              and import its state, set spec.agents[{class}].snapshot.http first. Otherwise fix the cause, and restart \
              the pods so that they replay the log."
         ))
-    } else if with_release && agent.handover().is_none() {
+    } else if with_release && !agent.hands_over() {
         Some(format!(
-            "Class {class} does not have rollout.strategy Handover, so a release cannot carry a resync. Run the resync \
+            "Class {class} has rollout.strategy Replay, so a release cannot carry a resync. Run the resync \
              first, and release afterward."
         ))
     } else {

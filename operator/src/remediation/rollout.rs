@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use decree_wire::heartbeat::reason;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
@@ -101,6 +102,9 @@ impl<'a> Rollouts<'a> {
 
     fn blocked_update(self, pod: &Pod, stateful: &StatefulPod<'_>) -> Option<Cause> {
         let state = match inactive_agent(self.view, pod) {
+            Some(agent) if agent.lasting.iter().any(|trouble| trouble.reason == reason::CODE_CHANGED) => {
+                "it has other code than its class"
+            }
             Some(agent) => {
                 let report = agent.rollout()?;
                 // A pod of the active revision is inactive only while it starts.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
+use decree_wire::code::CODE_VARIABLE;
 use decree_wire::pod::CONTAINER;
 use decree_wire::pod::env::{DETERMINISTIC, SERVICE_ACCOUNT, STATE_LIMIT};
 use decree_wire::rollout::REVISION_VARIABLE;
@@ -244,7 +245,7 @@ fn slim(pod: &mut Pod) {
         let slim = |Container { name, ports, image, env, lifecycle, .. }| {
             let (image, mut env) = if name == CONTAINER { (image, env) } else { (None, None) };
             if let Some(env) = &mut env {
-                let needed = [DETERMINISTIC, REVISION_VARIABLE, SERVICE_ACCOUNT, STATE_LIMIT];
+                let needed = [CODE_VARIABLE, DETERMINISTIC, REVISION_VARIABLE, SERVICE_ACCOUNT, STATE_LIMIT];
                 env.retain(|variable| needed.contains(&variable.name.as_str()));
                 env.shrink_to_fit();
             }

@@ -65,6 +65,10 @@ spec:
           resource: limits.ephemeral-storage
     - name: DECREE_GRACE_SECONDS
       value: '7'
+    - name: DECREE_REVISION
+      value: 4f788e3048ab
+    - name: DECREE_CODE
+      value: '{"parts":{"container fetch":"4da1850ae04e","container warmer":"75f2a1f80640","image":"6a558d788430"}}'
     image: decree/sidecar:pinned
     imagePullPolicy: IfNotPresent
     lifecycle:

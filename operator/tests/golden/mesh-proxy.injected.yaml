@@ -64,6 +64,10 @@ spec:
       valueFrom:
         resourceFieldRef:
           resource: limits.ephemeral-storage
+    - name: DECREE_REVISION
+      value: a5b9e07be751
+    - name: DECREE_CODE
+      value: '{"parts":{"container istio-init":"3291314dcacd","container istio-proxy":"3291314dcacd","container migrate":"1f2b2310a18b","image":"84f6eb79448d"}}'
     image: decree/sidecar:pinned
     imagePullPolicy: IfNotPresent
     lifecycle:

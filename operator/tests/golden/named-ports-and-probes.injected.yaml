@@ -88,6 +88,10 @@ spec:
           resource: limits.ephemeral-storage
     - name: DECREE_LIVENESS
       value: '{"httpGet":{"path":"/health","port":8181,"scheme":"HTTP","headers":[["X-Probe","kubelet"]]},"periodSeconds":20,"timeoutSeconds":1,"failureThreshold":3,"successThreshold":1}'
+    - name: DECREE_REVISION
+      value: cb9fc9da920c
+    - name: DECREE_CODE
+      value: '{"parts":{"image":"e4913f46e028"}}'
     image: decree/sidecar:test
     imagePullPolicy: IfNotPresent
     lifecycle:

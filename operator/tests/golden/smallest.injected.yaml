@@ -55,6 +55,10 @@ spec:
       valueFrom:
         resourceFieldRef:
           resource: limits.ephemeral-storage
+    - name: DECREE_REVISION
+      value: 05cb9fd70601
+    - name: DECREE_CODE
+      value: '{"parts":{"image":"2e301b69a750"}}'
     image: decree/sidecar:test
     imagePullPolicy: IfNotPresent
     lifecycle:

@@ -3,6 +3,7 @@ kind: Pod
 metadata:
   annotations:
     cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: decree-state,decree-run,decree-identity
+    decree.dev/awaits-drain: 'true'
     decree.dev/status: '{"operator":"0.7.0","engine":"stored","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-state","decree-run"],"restart":"Pod","because":"it writes to the volume data (persistentVolumeClaim)","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":[],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}},"snapshotVolume":"data"}}'
     kubectl.kubernetes.io/default-container: opa
   labels:
@@ -13,6 +14,11 @@ metadata:
 spec:
   containers:
   - image: opa
+    lifecycle:
+      preStop:
+        httpGet:
+          path: /drained
+          port: 7071
     name: opa
     volumeMounts:
     - mountPath: /var/opa
@@ -54,6 +60,10 @@ spec:
           resource: limits.ephemeral-storage
     - name: DECREE_VOLUME
       value: /var/lib/decree-volume
+    - name: DECREE_REVISION
+      value: 52a060e39ed1
+    - name: DECREE_CODE
+      value: '{"parts":{"container migrate":"e4913f46e028","image":"e4913f46e028"}}'
     image: decree/sidecar:test
     imagePullPolicy: IfNotPresent
     lifecycle:

@@ -52,6 +52,10 @@ spec:
       value: '1'
     - name: DECREE_RESTART
       value: Container
+    - name: DECREE_REVISION
+      value: 05cb9fd70601
+    - name: DECREE_CODE
+      value: '{"parts":{"image":"2e301b69a750"}}'
     image: decree/sidecar:test
     imagePullPolicy: IfNotPresent
     lifecycle:

@@ -59,6 +59,10 @@ spec:
       valueFrom:
         resourceFieldRef:
           resource: limits.ephemeral-storage
+    - name: DECREE_REVISION
+      value: cb9fc9da920c
+    - name: DECREE_CODE
+      value: '{"parts":{"image":"e4913f46e028"}}'
     image: decree/sidecar:test
     imagePullPolicy: IfNotPresent
     lifecycle:

@@ -122,12 +122,12 @@ fn a_snapshot_volume_is_mounted_and_restored_as_the_applications_user() {
 }
 
 #[test]
-fn the_revision_is_the_annotation_or_else_the_templates_hash() {
+fn the_revision_is_the_annotation_or_else_the_hash_of_the_template_or_of_the_code() {
     for (label, annotation, expected) in [
         ("pod-template-hash", "", Some("7c9")),
         ("controller-revision-hash", "", Some("7c9")),
         ("pod-template-hash", "v2", Some("v2")),
-        ("other", "", None),
+        ("other", "", Some("05cb9fd70601")),
     ] {
         let mut pod: Value = serde_yaml::from_str(&read(&file("smallest", "yaml"))).unwrap();
         pod["metadata"]["labels"][label] = "7c9".into();

@@ -2,8 +2,8 @@
 //!
 //! [`crate::protocol::revisions`] has the protocol, and [`view`] what follows from it for this agent. [`follow`] and
 //! [`respond`] take part in it even while the replica cannot. [`admission`], [`incoming`] and [`outgoing`] do the steps
-//! that involve the application. [`prefetch`] shortens the pause, [`resync`] prepares a handover from a chosen agent, and
-//! [`wiring`] connects all this to the rest of the sidecar.
+//! that involve the application. [`prefetch`] shortens the pause, [`resync`] prepares a handover from a chosen agent.
+//! [`gate`] stops other code in a class that cannot hand over. [`wiring`] connects all this to the rest of the sidecar.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use crate::snapshot::Snapshots;
 
 mod admission;
 mod follow;
+mod gate;
 mod incoming;
 mod messages;
 mod outgoing;

@@ -7,7 +7,7 @@ use crate::{log, replica};
 
 /// Why the replica applies nothing, if that is because its revision is not the active one.
 pub(super) fn inactive(progress: &replica::Progress) -> Option<Trouble> {
-    let reasons = [reason::AWAITING_HANDOVER, reason::HANDOVER_FAILED, reason::RETIRED];
+    let reasons = [reason::AWAITING_HANDOVER, reason::CODE_CHANGED, reason::HANDOVER_FAILED, reason::RETIRED];
     let Trouble { reason, message } =
         progress.trouble.as_ref().filter(|trouble| reasons.contains(&trouble.reason.as_str()))?;
     Some(Trouble { reason: reason.clone(), message: format!("{message} Retry at a ready pod.") })

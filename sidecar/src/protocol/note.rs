@@ -5,13 +5,15 @@
 //!
 //! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
-//! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`.
+//! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`,
+//! and a revision's `code`.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
 
 use std::collections::BTreeSet;
 
+use decree_wire::code::Code;
 use decree_wire::control::{Barrier, Control};
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
@@ -132,6 +134,14 @@ pub(crate) enum HandoverNote {
     Claim {
         revision: String,
     },
+    /// Like [`Self::Claim`], in a class whose revisions follow the code. It also gives the active revision the agent's
+    /// name if both have the same code, as after a restart of all pods.
+    ClaimCode {
+        revision: String,
+        /// The generation under which the revision is wanted, or 0.
+        generation: u64,
+        code: Code,
+    },
     /// Asks the active agents to reply with [`Self::Present`].
     RollCall {},
     Present(Presence),
@@ -222,6 +232,9 @@ pub(crate) struct Request {
     /// The chosen agent's snapshot and events count only after the activation. Resyncs below level 20 lack this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_tentative: bool,
+    /// The revision's code, in a class whose revisions follow that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) code: Option<Box<Code>>,
 }
 
 impl Request {

@@ -27,6 +27,8 @@
 //!   state descends.
 //! - The last active agents save a snapshot before they exit, in a handover without a successor. `Recreate` and an undo
 //!   delete those pods before another revision can ask for their state.
+//! - By default, revisions follow the [code](decree_wire::code). A revision with the active one's code then needs no
+//!   handover, and only lends its name.
 //!
 //! # Origins
 //!
@@ -41,6 +43,7 @@
 //! - A shared first start is a handover without a predecessor. The log's first settings make every agent wait for an
 //!   origin at that entry. No later entry could do that, because some agents would already have a state.
 
+use decree_wire::code::Code;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
@@ -84,6 +87,12 @@ pub(crate) struct Revisions {
     /// The last aborted resync since the activation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) resync_failure: Option<ResyncFailure>,
+    /// The code that applies the commands, if the log says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) code: Option<Code>,
+    /// Set if revisions follow the code, with the names of the parts that do not count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ignored_code: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,21 +148,48 @@ pub(crate) enum Format {
     V2,
     /// Adds [`Request::is_tentative`].
     V3,
+    /// Adds the code.
+    V4,
 }
 
 impl StoredRevisions {
-    /// Those of a class that the entry at `position` adds with handovers. No revision has claimed it yet.
+    /// Those of a class with handovers that no revision has claimed.
+    #[cfg(test)]
     pub(crate) fn enabled_at(log: Incarnation, position: Position) -> Self {
-        let revisions = Revisions { is_enabled: true, changed: position, ..Revisions::default() };
-        Self { format: Format::V1, revisions, log, revision: String::new(), began: None }
+        let mut class = ClassSettings::default();
+        class.extensions.handover = true;
+        Self::added_at(log, position, &class)
+    }
+
+    /// Those of a `class` that the entry at `position` adds. No revision has claimed it yet.
+    pub(crate) fn added_at(log: Incarnation, position: Position, class: &ClassSettings) -> Self {
+        let mut revisions = Revisions::default();
+        revisions.observe_settings(Some(class), position);
+        Self { format: revisions.format(), revisions, log, revision: String::new(), began: None }
     }
 }
 
 impl Revisions {
-    /// Whether agents of `revision` may apply commands.
-    pub(crate) fn admits(&self, revision: &str) -> bool {
-        self.awaited_origin.is_none()
-            && self.active.revision.as_deref().is_none_or(|active| active == revision)
+    /// Whether agents of `revision`, which have `code`, may apply commands.
+    pub(crate) fn admits(&self, revision: &str, code: &Code) -> bool {
+        let is_active = match (&self.active.revision, &self.code) {
+            (Some(_), Some(_)) if self.follows_code() => self.has_code(code),
+            (Some(active), _) => active == revision,
+            (None, Some(_)) => self.has_code(code),
+            (None, None) => true,
+        };
+        self.awaited_origin.is_none() && is_active
+    }
+
+    /// Whether a revision with the active one's code needs no handover.
+    pub(crate) fn follows_code(&self) -> bool {
+        self.ignored_code.is_some()
+    }
+
+    /// Whether `code` is known to be the one that applies the commands.
+    pub(crate) fn has_code(&self, code: &Code) -> bool {
+        let ignored = self.ignored_code.as_deref().unwrap_or_default();
+        self.code.as_ref().is_some_and(|active| active.is_same(code, ignored))
     }
 
     /// The snapshot that has the active agents' state at `position`.
@@ -177,6 +213,10 @@ impl Revisions {
 
     /// The oldest format that can store these revisions.
     pub(crate) fn format(&self) -> Format {
+        let requests_code = self.open.as_ref().is_some_and(|open| open.request.code.is_some());
+        if self.code.is_some() || self.follows_code() || requests_code {
+            return Format::V4;
+        }
         if self.tentative_resync().is_some() {
             return Format::V3;
         }
@@ -203,10 +243,17 @@ impl Revisions {
 
     fn observe_settings(&mut self, class: Option<&ClassSettings>, position: Position) {
         let is_enabled = class.is_some_and(|class| class.extensions.handover);
+        let code = class.and_then(|class| class.extensions.code.as_ref()).filter(|_| is_enabled);
+        let ignored_code = code.filter(|code| !code.every_revision).map(|code| code.ignore.clone());
+        if ignored_code != self.ignored_code {
+            self.ignored_code = ignored_code;
+            self.changed = position;
+        }
         if is_enabled != self.is_enabled {
             self.is_enabled = is_enabled;
             self.changed = position;
             self.active.revision = None;
+            self.code = code.and_then(|code| code.recorded.clone());
             self.open = None;
             self.failure = None;
             self.final_snapshot = None;
@@ -225,6 +272,20 @@ impl Revisions {
             HandoverNote::Claim { revision } if self.is_enabled && self.active.revision.is_none() => {
                 self.active.revision = Some(revision);
                 self.active.first = entry.position;
+                self.code = None;
+            }
+            HandoverNote::ClaimCode { revision, generation, code } => {
+                let is_newer =
+                    self.active.revision.is_none() || self.code.is_none() || generation > self.generation;
+                if !(self.follows_code() && self.open.is_none() && is_newer && self.admits(&revision, &code))
+                {
+                    return None;
+                }
+                if self.active.revision.replace(revision).is_none() {
+                    self.active.first = entry.position;
+                }
+                self.generation = self.generation.max(generation);
+                self.code = Some(code);
             }
             HandoverNote::Present(presence)
                 if presence.activation == self.active.number && !presence.is_leaving =>
@@ -293,6 +354,7 @@ impl Revisions {
         if self.is_enabled && request.revision.is_some() {
             self.active.revision = request.revision;
             self.generation = request.generation;
+            self.code = request.code.map(|code| *code);
         }
         if let Some(request) = request.resync {
             let resynced = self.resynced.insert(Resynced::default());

@@ -43,6 +43,8 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::snapshots::total_loss::scaling_to_zero",
     // A new revision takes over under traffic, and is rolled back
     "guarantees::handover::a_deployment_is_released",
+    // Other code waits in a class that cannot hand over
+    "guarantees::changed_code::a_deployment_waits",
     // Pods that all differ are repaired
     "guarantees::handover::resync::a_resync_repairs",
     // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.

@@ -33,6 +33,7 @@ pub(crate) const BY_PREFIX: &[(&str, Shard)] = &[
     ("applications::upgrade::", Shard::Upgrades),
     ("applications::", Shard::Applications),
     ("guarantees::backup::", Shard::State),
+    ("guarantees::changed_code::", Shard::State),
     ("guarantees::handover::", Shard::State),
     ("guarantees::snapshots::", Shard::State),
     ("guarantees::streamed_conversation::", Shard::State),

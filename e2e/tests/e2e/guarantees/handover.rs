@@ -1,4 +1,4 @@
-//! With `Handover`, each command is decided by the revision that was active at its position, and stays decided.
+//! In a class with a snapshot source, each command is decided by the revision that was active at its position, and stays decided.
 
 pub(crate) mod clients;
 pub(crate) mod fixture;
@@ -29,6 +29,30 @@ fn a_deployment_is_released_and_rolled_back_without_a_failed_request() -> Result
 #[ignore = "needs a cluster: cargo verify"]
 fn a_stateful_set_is_released_and_rolled_back_without_a_failed_request() -> Result<()> {
     run(Workload::StatefulSet, Backend::Kafka, Retries::Forbidden, lower_and_roll_back)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_restart_is_no_handover_unless_the_strategy_is_named() -> Result<()> {
+    run(Workload::Deployment, Backend::Raft, Retries::Allowed, |release| {
+        let namespace = release.namespace;
+        let workload = format!("deployment/{ENGINE}");
+        namespace.restart(&workload)?;
+        namespace.wait_rollout(&workload)?;
+        release.wait_rolled_out()?;
+
+        let patch =
+            json!([{"op": "add", "path": "/spec/agents/0/rollout", "value": {"strategy": "Handover"}}]);
+        let before = namespace.get_json("decisionengine", ENGINE)?["status"]["log"]["settings"].take();
+        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch.to_string()])?;
+        namespace.wait("the new settings", TIMEOUT, || {
+            let settings = namespace.get_json("decisionengine", ENGINE)?["status"]["log"]["settings"].take();
+            Ok((settings["position"].as_u64() > before["position"].as_u64()).then_some(()))
+        })?;
+        release.wait_rolled_out()?;
+        namespace.restart(&workload)?;
+        release.wait_activation(OLD_LIMIT)
+    })
 }
 
 #[test]
@@ -102,7 +126,7 @@ fn a_revision_that_refuses_the_export_decides_nothing() -> Result<()> {
 fn a_revision_that_cannot_open_the_volume_decides_nothing() -> Result<()> {
     run(Workload::StatefulSet, Backend::Kafka, Retries::Allowed, |release| {
         let patch =
-            json!([{"op": "add", "path": "/spec/agents/0/rollout/timeout", "value": "20s"}]).to_string();
+            json!([{"op": "add", "path": "/spec/agents/0/rollout", "value": {"timeout": "20s"}}]).to_string();
         release.namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch])?;
         fail_and_undo(release, "step Loading")
     })

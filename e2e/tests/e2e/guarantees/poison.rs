@@ -106,6 +106,7 @@ fn fix_application(namespace: &Namespace, mut counters: Value) -> Result<()> {
     // No pod is ready, so all can be replaced at once.
     counters["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": "100%", "maxUnavailable": "100%"}});
     namespace.apply(&counters.to_string())?;
+    namespace.accept_code(ENGINE, TIMEOUT)?;
     wait_all_resumed(namespace, 0)?;
     println!("fixed and applied {:.1} s later", start.elapsed().as_secs_f64());
     Ok(())

@@ -1,5 +1,6 @@
 //! Upgrades an installation from the previous release and rolls it back, and opens the stored data of every release.
 
+mod code;
 mod defaults;
 mod generator;
 mod handovers;

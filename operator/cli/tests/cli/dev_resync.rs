@@ -223,7 +223,7 @@ fn a_resync_shows_what_it_contradicts_and_gives_every_copy_the_chosen_state() {
     );
     assert!(project.resync(&["--from", &other]).1.contains("nothing was changed"));
     assert!(project.resync(&["--from", "nobody"]).1.contains("Choose one of: agent-0, agent-1, agent-2"));
-    assert!(project.resync(&["--from", &other, "--with-release"]).1.contains("rollout.strategy Handover"));
+    assert!(project.resync(&["--from", &other, "--with-release"]).1.contains("rollout.strategy Replay"));
 
     project.resync_from(&other);
     assert_eq!(common_state(&session), chosen);

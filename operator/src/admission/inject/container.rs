@@ -1,6 +1,7 @@
 //! Builds the injected containers and chooses their position among the init containers.
 
 use decree_crds::labels;
+use decree_wire::code::CODE_VARIABLE;
 use decree_wire::pod::{self, env, path, port};
 use decree_wire::rollout::{REVISION_VARIABLE, is_revision};
 use k8s_openapi::api::core::v1::{
@@ -10,12 +11,13 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
+use serde_json::json;
 
 use super::injection::Injection;
 use super::liveness::LivenessMode;
 use super::sidecar::{Sidecar, restore_resources};
 use super::snapshot_volume::SnapshotVolume;
-use super::volumes;
+use super::{code, volumes};
 use crate::model::mesh;
 
 /// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
@@ -173,12 +175,12 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
     variables
 }
 
-/// The variable with the pod's revision. Every class gets it, so that handovers can be turned on for running pods.
-pub(super) fn revision(pod: &Pod) -> Option<EnvVar> {
+/// The variables with the pod's revision and code. Every class gets them, so that its strategy can change for running pods.
+pub(super) fn revision(pod: &Pod, injection: &Injection) -> [EnvVar; 2] {
+    let code = code::of(pod, &injection.application);
     let named = pod.annotations().get(labels::REVISION).filter(|name| is_revision(name));
-    let hashes = [labels::POD_TEMPLATE_HASH, labels::CONTROLLER_REVISION_HASH];
-    let revision = named.or_else(|| hashes.into_iter().find_map(|label| pod.labels().get(label)))?;
-    Some(literal(REVISION_VARIABLE, revision))
+    let revision = named.or(code.template.as_ref()).cloned().unwrap_or_else(|| code.name());
+    [literal(REVISION_VARIABLE, &revision), literal(CODE_VARIABLE, &json!(code).to_string())]
 }
 
 /// A literal variable. Escapes `$`, because the kubelet would expand `$(NAME)`.

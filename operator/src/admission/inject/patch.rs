@@ -50,7 +50,7 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     }
 
     let mut sidecar = container(injection);
-    sidecar.env.get_or_insert_default().extend(revision(pod));
+    sidecar.env.get_or_insert_default().extend(revision(pod, injection));
     let mut injected: Vec<_> = std::iter::once(sidecar).chain(restore_container(injection)).collect();
     if may_forbid_seccomp(pod, injection) {
         for context in injected.iter_mut().filter_map(|container| container.security_context.as_mut()) {

@@ -2,6 +2,7 @@
 
 pub mod acls;
 pub(super) mod action;
+mod code;
 pub(super) mod events;
 mod generator;
 pub mod group;

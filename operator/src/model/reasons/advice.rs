@@ -21,6 +21,12 @@ rows! {
     ClockSkew [Relayed, Warning]
         "A member's clock differs from the leader's by more than 5 seconds."
         "Synchronize the machines.";
+    CodeChanged [Relayed, SharedCondition, Warning, Final]
+        "A pod has other code than that which applied the earlier commands, so it waits instead of replaying them."
+        "Undo the rollout, give the class a snapshot source, or accept the code.";
+    CodeDiffers [SharedCondition, Warning]
+        "The serving pods of a class have different code, so Decree cannot keep a release from replaying commands."
+        "Finish the rollout, or list the difference in `rollout.ignore`.";
     ConcurrencyReduced [Relayed, SharedCondition, Warning]
         "A sidecar overlaps fewer commands than `concurrency`, because its memory or open file limit is too low."
         "Raise that limit and restart the pod, or lower `concurrency`.";

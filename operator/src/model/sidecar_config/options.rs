@@ -53,7 +53,8 @@ pub fn render(object: &DecisionEngine) -> Document {
     let reporting =
         object.spec.agents.iter().filter(|agent| agent.app.on_divergence == Some(OnDivergence::Report));
     document.report_divergence = reporting.map(|agent| agent.class.clone()).collect();
-    document.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
+    document.rollouts =
+        object.spec.agents.iter().filter(|agent| agent.handover().is_some()).map(rollout).collect();
     let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
     document.state_sharing = sharing.map(|agent| state_sharing(agent, None)).collect();
     let added = object.spec.agents.iter().filter(|agent| agent.starts_now());
@@ -91,11 +92,12 @@ fn allowed_addresses(agent: &Agent) -> Option<(String, Vec<String>)> {
     (!addresses.is_empty()).then(|| (agent.class.clone(), addresses.clone()))
 }
 
-/// The class's name and its configuration without a wanted revision, if it uses handovers.
-pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
+/// The class's name and its configuration without a wanted revision.
+pub(crate) fn rollout(agent: &Agent) -> (String, Rollout) {
     let mut rollout = Rollout::default();
-    rollout.timeout_ms = agent.handover()?.timeout.map_or(rollout.timeout_ms, milliseconds);
-    Some((agent.class.clone(), rollout))
+    let timeout = agent.rollout.as_ref().and_then(|rollout| rollout.timeout);
+    rollout.timeout_ms = timeout.map_or(rollout.timeout_ms, milliseconds);
+    (agent.class.clone(), rollout)
 }
 
 /// The class's name and its entry in [`Document::state_sharing`].

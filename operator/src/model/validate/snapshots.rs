@@ -130,7 +130,7 @@ fn check_rollout(agent: &Agent, errors: &mut ValidationErrors) {
         ),
     );
     errors.require(
-        agent.handover().and_then(|rollout| rollout.revision.as_deref()).is_none_or(is_revision),
+        rollout.revision.as_deref().filter(|_| agent.hands_over()).is_none_or(is_revision),
         format!("{field}.revision must have 1 to 253 printable ASCII characters, without spaces"),
     );
     errors.require(

@@ -6,7 +6,7 @@ use decree_wire::rollout::Role;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{Handover, Holding, View, incoming, messages, outgoing};
+use super::{Handover, Holding, View, gate, incoming, messages, outgoing};
 use crate::log::StoredEntry;
 use crate::protocol::revisions::{Phase, StoredRevisions};
 use crate::replica::ports::admission::Admission;
@@ -33,7 +33,7 @@ impl Admission for Handover {
     fn applied_from(&self) -> Option<Position> {
         let view = self.view();
         let active = &view.revisions.active;
-        let is_own = view.role() == Role::Active && active.revision.as_ref() == Some(&view.own.revision);
+        let is_own = view.role() == Role::Active && active.revision.is_some();
         is_own.then_some(active.first)
     }
 
@@ -61,6 +61,7 @@ impl Admission for Handover {
     }
 
     async fn admit(&self, replica: &mut dyn Host, stop: &CancellationToken) -> Result<(), Halt> {
+        stop.run_until_cancelled(gate::pass(replica, self)).await.ok_or(Halt::Stopped)??;
         if !self.view().is_used() {
             self.change(|view| view.holding = Holding::StateOf(None));
             return Ok(());

@@ -81,9 +81,10 @@ async fn ask_for_class(handover: &Handover) -> Option<Position> {
 fn request(view: &View) -> Option<Request> {
     let starts_class = view.may_start_class();
     let generation = view.wanted().or(starts_class.then_some(0))?;
-    (!view.revisions.admits(&view.own.revision)).then(|| Request {
+    (!view.is_admitted()).then(|| Request {
         revision: Some(view.own.revision.clone()),
         generation,
+        code: view.revisions.follows_code().then(|| Box::new(view.own.code.clone())),
         stores_origin: starts_class || view.rollout.as_ref().is_some_and(|rollout| rollout.stores_origin),
         resync: if starts_class { None } else { view.resync_for_release().cloned() },
         ..Request::default()

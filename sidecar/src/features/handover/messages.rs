@@ -1,5 +1,6 @@
 //! What an agent reports about handovers.
 
+use decree_wire::code::Code;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::{EngineName, Position};
 use decree_wire::rollout::Role;
@@ -8,6 +9,11 @@ use super::View;
 
 fn trouble(reason: &str, message: String) -> Trouble {
     Trouble { reason: reason.into(), message }
+}
+
+/// The active revision, or else the name of the code that has applied the commands. Empty if neither is known.
+fn active_name(View { revisions, .. }: &View) -> String {
+    revisions.active.revision.clone().or_else(|| revisions.code.as_ref().map(Code::name)).unwrap_or_default()
 }
 
 /// Why the state of an agent that is not active must be discarded.
@@ -24,12 +30,12 @@ pub(super) fn outdated(view: &View) -> &'static str {
 /// Why the agent applies no commands, unless it is active.
 pub(super) fn inactive(view: &View) -> Option<Trouble> {
     let own_revision = &view.own.revision;
-    let active = view.revisions.active.revision.as_deref().unwrap_or_default();
+    let active = &active_name(view);
     let failure = view.revisions.failure.as_ref().filter(|last| last.revision == *own_revision);
-    let is_new_class = view.revisions.active.revision.is_none() && !view.may_join();
+    let is_new_class = active.is_empty() && !view.may_join();
     Some(match (view.role(), failure) {
         (Role::Active, _) => return None,
-        (Role::Retired, _) if view.last_resync().is_some() && view.revisions.admits(own_revision) => trouble(
+        (Role::Retired, _) if view.last_resync().is_some() && view.is_admitted() => trouble(
             reason::RETIRED,
             "A resync has given the class a snapshot to start from. This pod will restore it.".into(),
         ),
@@ -68,6 +74,13 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
                 failure.why
             ),
         ),
+        (_, None) if own_revision == active => trouble(
+            reason::AWAITING_HANDOVER,
+            format!(
+                "This pod has other code than the active pods, but their revision {active}. Give its annotation \
+                 decree.dev/revision a new value, or remove that."
+            ),
+        ),
         (_, None) => trouble(
             reason::AWAITING_HANDOVER,
             format!(
@@ -75,6 +88,34 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
             ),
         ),
     })
+}
+
+/// Why the agent waits at the gate for other code.
+pub(super) fn at_gate(view: &View, EngineName { namespace, name }: &EngineName) -> Trouble {
+    const MAX_SHOWN: usize = 4;
+    let settings = view.gate.configuration.as_ref().and_then(|gate| gate.settings.as_ref());
+    let Some((settings, recorded)) =
+        settings.and_then(|settings| Some((settings, settings.recorded.as_ref()?)))
+    else {
+        let message = "This pod waits for the operator to find out which code applied the log's commands. If this lasts, \
+                       check the engine's conditions.";
+        return trouble(reason::RESTORING, message.into());
+    };
+    let mut parts = Vec::from_iter(view.own.code.differences(recorded, &settings.ignore));
+    if parts.len() > MAX_SHOWN {
+        parts.truncate(MAX_SHOWN);
+        parts.push("and more");
+    }
+    let message = format!(
+        "This pod has other code ({}), and its replay could change earlier results. Undo the rollout, or give class {} a \
+         snapshot source for a handover. If the new code handles every earlier command in the same way, run: kubectl -n \
+         {namespace} annotate decisionengine {name} --overwrite decree.dev/accept-code={} (or set rollout.strategy: Replay \
+         for all releases).",
+        parts.join(", "),
+        view.own.class,
+        view.own.code.name(),
+    );
+    trouble(reason::CODE_CHANGED, message)
 }
 
 pub(super) fn prefetching(position: Position) -> Trouble {
@@ -96,7 +137,7 @@ pub(super) fn replay_differs(
     accept: Position,
 ) -> Trouble {
     let own_revision = &view.own.revision;
-    let active = view.revisions.active.revision.as_deref().unwrap_or_default();
+    let active = active_name(view);
     let message = format!(
         "No pod of revision {active} is left, and revision {own_revision} may decide its last commands differently: {what}. Bring \
          revision {active} back, and roll out again while it runs. To accept the difference, run: kubectl -n {namespace} \

@@ -84,11 +84,11 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
     }
     let can_vote = replica.has_caught_up();
     let is_leaving = view.is_leaving();
-    if revisions.is_enabled && revisions.active.revision.is_none() {
-        // On a log without commands, a replica catches up even if its application never starts.
-        let has_started = replica.has_application || replica.blocked_at.is_some();
-        return (can_vote && has_started && !replica.is_suspect)
-            .then(|| HandoverNote::Claim { revision: view.own.revision.clone() });
+    // On a log without commands, a replica catches up even if its application never starts.
+    let has_started = replica.has_application || replica.blocked_at.is_some();
+    let claim = (can_vote && has_started && !replica.is_suspect).then(|| view.claim()).flatten();
+    if claim.is_some() || revisions.is_enabled && revisions.active.revision.is_none() {
+        return claim;
     }
     let activation = revisions.active.number;
     let address = view.own.address.clone();

@@ -55,7 +55,10 @@ impl RestoreRules for Handover {
         let Some(stored) = &manifest.revisions else { return false };
         // An imported revision counts as another, whatever its name.
         let is_imported = view.stored_in(manifest).is_none();
-        stored.revisions.is_enabled && (stored.revision != view.own.revision || is_imported)
+        // The agent that took the snapshot may have read past the end of its own activation.
+        let has_code = stored.began == stored.revisions.began && stored.revisions.has_code(&view.own.code);
+        let is_own = stored.revision == view.own.revision || has_code;
+        stored.revisions.is_enabled && (!is_own || is_imported)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use decree_wire::code::{Code, CodeGate};
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
@@ -32,6 +33,7 @@ pub(crate) struct Participant {
     pub(crate) uid: String,
     pub(crate) class: String,
     pub(crate) revision: String,
+    pub(crate) code: Code,
     /// Where it accepts forwarded requests.
     pub(crate) address: Option<String>,
     /// Where the engine's own log starts. The revisions of imported entries are another engine's.
@@ -56,11 +58,20 @@ pub(super) enum Shutdown {
     Left,
 }
 
+/// Where this agent stands at the [gate](super::gate) for other code.
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    pub(super) configuration: Option<CodeGate>,
+    pub(super) is_waiting: bool,
+    pub(super) has_passed: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct View {
     pub(crate) own: Participant,
     pub(crate) rollout: Option<Rollout>,
     pub(crate) sharing: Option<StateSharing>,
+    pub(super) gate: Gate,
     pub(crate) revisions: Revisions,
     /// The first entry that `revisions` does not cover. It is never behind the replica.
     pub(crate) next: Position,
@@ -108,21 +119,49 @@ impl View {
         self.rollout.is_some()
             || self.sharing.is_some()
             || self.has_history
+            || self.gate.is_waiting
             || self.revisions != Revisions::default()
+    }
+
+    /// Whether this agent's revision may apply commands.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.revisions.admits(&self.own.revision, &self.own.code)
+    }
+
+    /// Whether this agent's code may pass the gate.
+    pub(super) fn is_code_admitted(&self) -> bool {
+        self.gate.has_passed
+            || self.gate.configuration.as_ref().is_none_or(|gate| gate.admits(&self.own.code))
+    }
+
+    /// The note with which this active agent would name the active revision, if that has no name or an outdated one.
+    pub(super) fn claim(&self) -> Option<HandoverNote> {
+        let Revisions { is_enabled, active, code, .. } = &self.revisions;
+        let revision = self.own.revision.clone();
+        if !self.revisions.follows_code() {
+            return (*is_enabled && active.revision.is_none()).then_some(HandoverNote::Claim { revision });
+        }
+        let is_renamed = self.wanted().is_some() && active.revision.as_ref() != Some(&revision);
+        let generation = self.wanted().unwrap_or(0);
+        (active.revision.is_none() || code.is_none() || is_renamed).then(|| HandoverNote::ClaimCode {
+            revision,
+            generation,
+            code: self.own.code.clone(),
+        })
     }
 
     /// Whether an empty application may get the class's current state now.
     pub(super) fn may_join(&self) -> bool {
         let shares_first_start = self.sharing.as_ref().is_some_and(|sharing| sharing.first_start);
-        (self.has_settings || !shares_first_start)
-            && self.revisions.admits(&self.own.revision)
-            && !self.awaits_resync()
+        (self.has_settings || !shares_first_start) && self.is_admitted() && !self.awaits_resync()
     }
 
     pub(crate) fn role(&self) -> Role {
-        let Holding::StateOf(began) = self.holding else { return Role::Standby };
+        let (Holding::StateOf(began), false) = (self.holding, self.gate.is_waiting) else {
+            return Role::Standby;
+        };
         let Revisions { began: active, open, .. } = &self.revisions;
-        if began == *active && self.revisions.admits(&self.own.revision) && self.shutdown != Shutdown::Left {
+        if began == *active && self.is_admitted() && self.shutdown != Shutdown::Left {
             Role::Active
         } else if began <= *active {
             Role::Retired
@@ -202,7 +241,7 @@ impl View {
     }
 
     fn could_verify(&self, request: &Resync) -> bool {
-        request.pod != self.own.agent && self.revisions.admits(&self.own.revision)
+        request.pod != self.own.agent && self.is_admitted()
     }
 
     /// Whether an empty application should wait for a resync's snapshot, and not for a state that is about to be replaced.
@@ -260,7 +299,7 @@ impl View {
     /// Whether this agent must be reset if it is retired, because its revision is wanted or active again.
     pub(crate) fn is_needed(&self) -> bool {
         let forwarder = self.rollout.as_ref().and_then(|rollout| rollout.forwarder.as_ref());
-        let is_active = self.revisions.admits(&self.own.revision) && !self.is_leaving();
+        let is_active = self.is_admitted() && !self.is_leaving();
         forwarder != Some(&self.own.agent) && (self.wanted().is_some() || is_active) && !self.restarts_last()
     }
 
@@ -281,7 +320,7 @@ impl View {
         let has_new_resync =
             self.resync_for_release().is_some_and(|request| self.failure_of(request).is_none());
         (self.wanted().is_some() || self.may_start_class())
-            && !self.revisions.admits(&self.own.revision)
+            && !self.is_admitted()
             && self.revisions.open.is_none()
             && (has_waited || has_new_resync)
     }
@@ -343,11 +382,12 @@ impl View {
 
     /// Forgets the log, which has lost entries.
     pub(crate) fn rewind(&mut self) {
-        let has_history = self.is_used();
+        let has_history = self.has_history || self.is_used() && !self.gate.is_waiting;
         let rollout = self.rollout.take();
         *self = Self {
             rollout,
             sharing: self.sharing.take(),
+            gate: std::mem::take(&mut self.gate),
             has_history,
             holding: self.holding,
             shutdown: self.shutdown,

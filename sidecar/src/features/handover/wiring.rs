@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use decree_wire::code::CODE_VARIABLE;
 use decree_wire::document::Document;
 use decree_wire::document::{Class, Mode};
 use decree_wire::rollout::{REVISION_VARIABLE, Role, RolloutReport};
@@ -46,12 +47,14 @@ impl HandoverSlot {
         snapshots: Snapshots,
     ) -> Arc<Handover> {
         let revision = std::env::var(REVISION_VARIABLE).ok().filter(|revision| !revision.is_empty());
+        let code = std::env::var(CODE_VARIABLE).ok().and_then(|code| serde_json::from_str(&code).ok());
         let replicates = matches!(class.mode, Mode::Replicate { .. });
         let participant = Participant {
             agent: pod.name.clone(),
             uid: pod.uid.clone(),
             class: class.name.clone(),
             revision: revision.unwrap_or_else(|| UNKNOWN_REVISION.into()),
+            code: code.unwrap_or_default(),
             address: replicates.then(|| advertised_address(proxy, &pod.ip)),
             ..Participant::default()
         };
@@ -64,6 +67,7 @@ impl HandoverSlot {
             handover.set_first_position(first);
         }
         let class = handover.view().own.class.clone();
+        handover.change(|view| view.gate.configuration = document.code_gates.get(&class).cloned());
         handover.configure(document.rollouts.get(&class).cloned());
         handover.configure_sharing(document.state_sharing.get(&class).cloned());
     }
@@ -154,7 +158,7 @@ impl HandoverSlot {
 
 fn relays(view: &View) -> bool {
     // An agent that has saved the final snapshot has no successor yet.
-    let has_successor = || !view.is_leaving() || !view.revisions.admits(&view.own.revision);
+    let has_successor = || !view.is_leaving() || !view.is_admitted();
     let is_out_of_service = if view.role() == Role::Retired { has_successor() } else { view.was_retired };
     is_out_of_service && view.own.address.is_some()
 }

@@ -1,5 +1,7 @@
 //! Tests of the handover protocol's rules.
 
+use decree_wire::code::CodeSettings;
+
 use super::*;
 use crate::log::NewEntry;
 use crate::protocol::note::Content;
@@ -84,7 +86,7 @@ fn a_final_snapshot_leaves_the_revision_active() {
     let mut class = Class::handing_over(None, 1);
     class.stop("a", 11, "x");
     class.append("a", HandoverNote::Saved { begin: BEGIN });
-    assert!(class.0.admits("old") && !class.0.admits("new"));
+    assert!(class.0.admits("old", &Code::default()) && !class.0.admits("new", &Code::default()));
     assert_eq!((class.0.final_snapshot, class.0.open), (Some(BEGIN), None));
 }
 
@@ -108,7 +110,7 @@ fn only_the_chosen_agent_votes_in_a_resync_and_its_request_counts_once() {
     class.append("b", activation(BEGIN, BEGIN));
     let done = class.0.clone();
     assert_eq!((done.active.number, done.active.origin, done.format()), (1, Some(BEGIN), Format::V2));
-    assert!(done.admits("any revision"));
+    assert!(done.admits("any revision", &Code::default()));
     class.append("b", resync(done.changed.0, None, "b/uid/1/0"));
     assert_eq!(class.0, done);
 }
@@ -176,11 +178,11 @@ fn a_new_class_admits_nobody_until_one_agent_has_stored_its_origin() {
     let settings = Position(0);
     let mut class = Class(Revisions { awaited_origin: Some(settings), ..Revisions::default() }, 10);
     class.append("a", begin(0, Some("v1"), 0));
-    assert!(!class.0.admits("v1") && class.0.open.is_none());
+    assert!(!class.0.admits("v1", &Code::default()) && class.0.open.is_none());
     let request = Request { revision: Some("v1".into()), stores_origin: true, ..Request::default() };
     class.append("a", HandoverNote::Begin { after: settings, request });
     class.append("a", activation(BEGIN, settings));
-    assert!(class.0.admits("v1"));
+    assert!(class.0.admits("v1", &Code::default()));
     assert_eq!(class.0.snapshot_at(settings), SnapshotKey { position: settings, origin_of: Some(BEGIN) });
     assert_eq!(class.0.snapshot_at(Position(20)), SnapshotKey::at(Position(20)));
 }
@@ -201,4 +203,62 @@ fn revisions_without_an_origin_or_a_resync_keep_the_released_format() {
     });
     assert_eq!((class.0.format(), serde_json::to_value(&class.0).unwrap()), (Format::V1, released.clone()));
     assert_eq!(serde_json::from_value::<Revisions>(released).unwrap(), class.0);
+}
+
+fn code(image: &str) -> Code {
+    Code { parts: [("image".to_owned(), image.to_owned())].into(), template: None }
+}
+
+impl Class {
+    fn set(&mut self, code: CodeSettings) {
+        let mut class = ClassSettings::default();
+        class.extensions.handover = true;
+        class.extensions.code = Some(Box::new(code));
+        self.0.observe_settings(Some(&class), Position(self.1));
+        self.1 += 1;
+    }
+
+    fn claim(&mut self, revision: &str, generation: u64, image: &str) -> Option<&str> {
+        self.append(
+            "a",
+            HandoverNote::ClaimCode { revision: revision.into(), generation, code: code(image) },
+        );
+        self.0.active.revision.as_deref()
+    }
+}
+
+#[test]
+fn only_the_active_code_can_rename_the_revision_and_only_in_a_later_generation() {
+    let mut class = Class(Revisions::default(), 10);
+    class.set(CodeSettings::default());
+    assert_eq!(class.claim("a", 0, "v1"), Some("a"));
+    assert_eq!(class.claim("b", 5, "v2"), Some("a"));
+    assert_eq!(class.claim("b", 5, "v1"), Some("b"));
+    assert_eq!(class.claim("a", 4, "v1"), Some("b"));
+    assert_eq!((class.0.active.first, class.0.active.number, class.0.format()), (BEGIN, 0, Format::V4));
+    assert!(class.0.admits("c", &code("v1")) && !class.0.admits("b", &code("v2")));
+
+    class.set(CodeSettings { every_revision: true, ..CodeSettings::default() });
+    assert!(class.0.admits("b", &code("v1")) && !class.0.admits("c", &code("v1")));
+}
+
+#[test]
+fn the_code_from_before_handovers_is_the_only_one_that_can_claim_the_class() {
+    for every_revision in [false, true] {
+        let mut class = Class(Revisions::default(), 10);
+        class.set(CodeSettings { recorded: Some(code("v1")), every_revision, ..CodeSettings::default() });
+        assert!(class.0.admits("any", &code("v1")) && !class.0.admits("any", &code("v2")));
+        assert_eq!(class.claim("new", 1, "v2"), None);
+    }
+}
+
+#[test]
+fn a_revision_that_was_claimed_without_its_code_supplies_that_later() {
+    let mut class = Class::handing_over(None, 0);
+    class.append("a", HandoverNote::Abort { begin: BEGIN, why: String::new() });
+    class.set(CodeSettings::default());
+    assert_eq!(class.claim("new", 1, "v2"), Some("old"));
+    assert!(!class.0.admits("restarted", &code("v1")));
+    class.claim("old", 0, "v1");
+    assert!(class.0.admits("restarted", &code("v1")));
 }

@@ -67,14 +67,10 @@ pub(crate) async fn store_values(
     let content = serde_json::to_vec(values).map_err(SnapshotError::failed)?;
     let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), ..LoggedEvents::default() };
     // Whoever starts from the snapshot never reads the entry that has enabled handovers or a shared first start.
-    let extensions = values.settings.classes.get(class).map(|class| &class.extensions);
-    let revisions = extensions.filter(|class| class.handover || class.awaits_origin).map(|class| {
-        let mut stored = StoredRevisions::enabled_at(id.log.clone(), position);
-        stored.revisions.is_enabled = class.handover;
-        stored.revisions.awaited_origin = class.awaits_origin.then_some(position);
-        stored.format = stored.revisions.format();
-        Box::new(stored)
-    });
+    let settings = values.settings.classes.get(class);
+    let settings = settings.filter(|class| class.extensions.handover || class.extensions.awaits_origin);
+    let revisions =
+        settings.map(|class| Box::new(StoredRevisions::added_at(id.log.clone(), position, class)));
     snapshots.store_start(id, values.log_time, events, revisions, content).await
 }
 

@@ -1,5 +1,6 @@
 //! Handovers from revision `old` to revision `new`, among three members without S3.
 
+mod code;
 mod disputes;
 mod overload;
 mod volumes;

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::clients::{Clients, Retries, Target};
 use super::timeline::Timeline;
 
-const GUIDE: &str = include_str!("../../../../../docs/how-to/rollouts.md");
+pub(crate) const GUIDE: &str = include_str!("../../../../../docs/how-to/rollouts.md");
 pub(crate) const ENGINE: &str = "payments";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(240);
 pub(crate) const OLD_LIMIT: u64 = 100;

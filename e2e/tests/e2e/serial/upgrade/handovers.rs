@@ -38,6 +38,7 @@ fn a_deployment_on_kafka_keeps_its_decisions_and_events() -> Result<()> {
 
 fn run(workload: Workload, backend: Backend) -> Result<()> {
     let add_subscriptions = |namespace: &Namespace, engine: &mut Value| {
+        engine["spec"]["agents"][0]["rollout"]["strategy"] = json!("Handover");
         subscriptions::add_with_keys(engine, &[subscription(SENDING, false), subscription(PAUSED, true)]);
         subscriptions::start_endpoint(namespace)
     };

@@ -197,7 +197,8 @@ fn fitness(agent: &Agent) -> Option<(&str, bool)> {
         .as_ref()
         .is_none_or(|report| report.active.revision.as_ref().is_none_or(|active| *active == report.revision));
     let is_serving = status.is_active() && replica.state == "Running";
-    (has_active_revision && is_healthy && !is_leaving).then_some((&agent.name, is_serving))
+    ((has_active_revision || status.is_active()) && is_healthy && !is_leaving)
+        .then_some((&agent.name, is_serving))
 }
 
 type Kept = BTreeMap<Position, AnsweredCommand>;

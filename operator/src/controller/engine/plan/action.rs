@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use decree_crds::engine::status::{GeneratorStatus, LogStatus, PlaceStatus, TopicStatus};
 use decree_kafka::Connection;
 use decree_pulsar::Retention;
+use decree_wire::code::CodeGate;
 use decree_wire::settings::Settings;
 use k8s_openapi::api::core::v1::{Secret, Service};
 
@@ -84,6 +85,8 @@ pub struct Plan {
     pub passed: Option<PlaceStatus>,
     /// The generators in the effective settings. `None` keeps the previous value.
     pub generators: Option<Vec<GeneratorStatus>>,
+    /// The gates that mirror the effective settings. `None` keeps the previous value.
+    pub code_gates: Option<BTreeMap<String, CodeGate>>,
     /// The group's leader.
     pub leader: Option<Agent>,
     /// The heartbeat source to subscribe to.

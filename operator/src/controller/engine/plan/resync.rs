@@ -156,7 +156,9 @@ mod tests {
         let refusal_of = |text| refusal(&requested(text, at_level(18)));
         assert!(refusal_of("opa-0").contains("expected POD/UID/INSTANCE/ACTIVATION"));
         assert!(refusal_of("opa-0/earlier/1/0").contains("`decree resync policy -n shop --from POD`"));
-        assert!(refusal_of("opa-0/uid-opa-0/1/0/release").contains("rollout.strategy Handover"));
+        let mut replaying = requested("opa-0/uid-opa-0/1/0/release", at_level(18));
+        replaying.object.spec.agents[0].rollout = from_value(json!({"strategy": "Replay"})).unwrap();
+        assert!(refusal(&replaying).contains("rollout.strategy Replay"));
         let mut state = requested(REQUEST, at_level(18));
         state.object.spec.agents[0].snapshot = None;
         assert!(refusal(&state).contains("has no snapshot source"));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_wire::level::LogCapability;
 use decree_wire::pod::port;
-use decree_wire::rollout::{Rollout, StateSharing};
+use decree_wire::rollout::{Role, Rollout, StateSharing};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{level, resync};
@@ -43,6 +43,14 @@ pub(crate) fn pods_of<'a>(
     injected.filter(|pod| pods::class(pod, engine).is_some_and(&is_selected)).collect()
 }
 
+/// The pods whose workloads this round needs: those that hand over, and those of a class with a pod that waits.
+pub(crate) fn workload_pods<'a>(engine: &Engine, fetched: &'a Fetched) -> Vec<&'a Pod> {
+    pods_of(engine, fetched, |class| {
+        fetched.object.spec.agents.iter().any(|agent| agent.class == class.name && agent.hands_over())
+            || fetched.view.agents.values().any(|agent| agent.class == class.name && !agent.is_active())
+    })
+}
+
 /// When to read the workloads again. The undo or fix of a stuck rollout may change no pod, and then triggers no reconcile.
 pub(crate) fn recheck(fetched: &Fetched, plan: Option<&RolloutPlan>) -> Option<Duration> {
     let is_stuck = fetched.view.agents.values().any(|agent| !agent.is_active() || is_poisoned(agent));
@@ -55,14 +63,20 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
     let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
     let level = level::recorded(&fetched.object);
     for agent in &fetched.object.spec.agents {
-        let Some((class, mut rollout)) = options::rollout(agent) else { continue };
+        if agent.handover().is_none() && !(agent.hands_over() && LogCapability::CodeHashes.is_in(level)) {
+            continue;
+        }
+        let (class, mut rollout) = options::rollout(agent);
         let class_pods = pods_of(engine, fetched, |other| other.name == class);
-        let found = match agent.handover().and_then(|spec| spec.revision.clone()) {
+        let found = match agent.rollout.as_ref().and_then(|spec| spec.revision.clone()) {
             Some(pinned) => Ok(Some(pinned)),
             None => workloads.updated_pod(&class_pods).map(|pod| pod.and_then(pods::revision)),
         };
         (rollout.generation, rollout.wanted) = previous(fetched, &class);
-        plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &class_pods));
+        // By default, a class needs no wanted revision until a pod has other code.
+        if !agent.follows_code() || has_standby(fetched, &class) {
+            plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &class_pods));
+        }
         if let Some(new) = found.ok().flatten().filter(|found| Some(found) != rollout.wanted.as_ref()) {
             // The log remembers generations even if the Secret and the status are lost.
             rollout.generation = now.max(rollout.generation.saturating_add(1));
@@ -71,7 +85,9 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         rollout.stores_origin = LogCapability::StoredOrigins.is_in(level);
         rollout.forwarder = forwarder::choose(&rollout, &class_pods, &fetched.view, workloads, now);
         plan.alerts.extend(failure(fetched, &class, &rollout));
-        plan.alerts.extend(pre_stop_missing(&class_pods));
+        if !agent.follows_code() {
+            plan.alerts.extend(pre_stop_missing(&class_pods));
+        }
         plan.classes.insert(class, rollout);
     }
     match resync::pending(engine, fetched) {
@@ -88,6 +104,15 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         Err(refusal) => plan.alerts.push(refusal),
     }
     plan
+}
+
+/// Whether a pod of the class waits for a handover from another revision.
+fn has_standby(fetched: &Fetched, class: &str) -> bool {
+    let agents = fetched.view.agents.values().filter(|agent| agent.class == class);
+    agents.filter_map(|agent| agent.rollout()).any(|report| {
+        let is_other = report.active.revision.as_ref().is_some_and(|active| *active != report.revision);
+        report.role == Role::Standby && is_other
+    })
 }
 
 /// The last generation and its revision. The write of either the Secret or the status may have failed.

@@ -13,7 +13,7 @@ use kube::ResourceExt;
 use super::action::{Action, Plan};
 use super::rollout::RolloutPlan;
 use super::snapshots::Locations;
-use super::{level, skip};
+use super::{code, level, skip};
 use crate::controller::engine::log_backend::{LogBackend, LogPlan};
 use crate::controller::engine::observed::{Fetched, agents};
 use crate::kubernetes::pods::lasting_owners;
@@ -48,6 +48,7 @@ pub(super) fn plan(
         skip::record_unaffected(engine, fetched, log, &document.skips, stored.unaffected_by_skips.clone());
     document.previous_buckets.clone_from(&locations.previous);
     document.rollouts.clone_from(&rollouts.classes);
+    document.code_gates = code::configure(fetched, plan.code_gates.clone());
     document.state_sharing.extend(rollouts.resync.clone());
     document.retain_ms = document.retain_ms.or(locations.retain_ms);
     document.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
@@ -94,6 +95,7 @@ pub(super) fn plan(
                 || document.import != stored.import
                 || document.read_only != stored.read_only
                 || fetched.secret.is_some() && document.local_api != stored.local_api
+                || fetched.secret.is_some() && document.code_gates != stored.code_gates
                 || document.rollouts != stored.rollouts
                 || document.state_sharing != stored.state_sharing
                 || document.webhooks != stored.webhooks

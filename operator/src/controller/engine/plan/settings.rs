@@ -8,7 +8,7 @@ use decree_wire::settings::Settings;
 
 use super::action::{Action, Plan};
 use super::hooks::await_hooks;
-use super::{generator, level, mirror, read_only, version};
+use super::{code, generator, level, mirror, read_only, version};
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
@@ -45,6 +45,7 @@ pub(super) fn first_settings(engine: &Engine, fetched: &Fetched) -> Settings {
     settings.level = Some(level::of_new_log(fetched));
     await_first_pods(&fetched.object.spec, &mut settings);
     generator::choose(&mut settings, fetched, |_| None);
+    code::choose(&mut settings, engine, fetched, None);
     await_hooks(settings, fetched, None)
 }
 
@@ -96,6 +97,7 @@ pub(crate) fn plan(
         Some(settings) => settings.generator(class),
         None => fetched.object.generator(class),
     });
+    code::choose(&mut wanted, engine, fetched, effective);
     let wanted = await_hooks(wanted, fetched, effective);
     let is_in_effect = is_read_only(&wanted, first, recorded.as_ref(), fetched);
     let recorded_at = recorded.as_ref().and_then(|recorded| u64::try_from(recorded.position).ok());
@@ -106,22 +108,23 @@ pub(crate) fn plan(
     if !matches!(step, Step::Read(_)) {
         plan.alerts.extend(version_alert.into_iter().chain(gate.alerts));
         plan.alerts.extend(generator::report(engine, fetched, &wanted));
+        plan.alerts.extend(code::report(engine, fetched, &wanted));
     }
     match step {
         Step::Settled => {
-            plan.generators = Some(generator::status(&wanted));
+            publish(&wanted, plan);
             return Some(wanted);
         }
         Step::Remember(status) => {
             *recorded = Some(status);
-            plan.generators = Some(generator::status(&wanted));
+            publish(&wanted, plan);
             return Some(wanted);
         }
         Step::Read(from) => plan.actions.push(Action::ReadSettings { id: id.to_owned(), from }),
         Step::Append if gate.level.is_none() => {
             if let Some((position, effective)) = last {
                 *recorded = Some(status(position, effective));
-                plan.generators = Some(generator::status(effective));
+                publish(effective, plan);
             }
         }
         Step::Append => {
@@ -131,6 +134,12 @@ pub(crate) fn plan(
         Step::Refused(problem) => plan.problems.push(problem),
     }
     None
+}
+
+/// Records what the status and the configuration mirror of the `effective` settings.
+fn publish(effective: &Settings, plan: &mut Plan) {
+    plan.generators = Some(generator::status(effective));
+    plan.code_gates = Some(code::gates(effective));
 }
 
 /// The last settings entry that has been read, and its position. The `first` one counts only if the status records none.
