@@ -207,8 +207,9 @@ pub struct VolumeSource {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 2, max = 256), pattern(r"^/")))]
     pub exclude: Vec<String>,
-    /// Copies large SQLite databases in WAL mode after commands have resumed, under a reader's locks. It declares that
-    /// no command runs a checkpoint or leaves WAL mode. Default: false. See
+    /// Copies large SQLite databases in WAL mode after commands have resumed, under a reader's lock. It declares that
+    /// no command depends on a checkpoint, for example to copy the file of an open database. A timer's checkpoint, or
+    /// closing the database, can make that snapshot fail, but changes no command. Default: false. See
     /// docs/how-to/snapshots.md#pin-a-sqlite-database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pin_sqlite: Option<bool>,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use super::mirror::{Copied, Mirror};
-use super::pin::{Pin, Pinning};
+use super::pin::{Changed, Pin, Pinning};
 use crate::snapshot::volume::content::Fingerprints;
 use crate::snapshot::volume::entry::Kind;
 use crate::snapshot::volume::walk::Visitor;
@@ -27,8 +27,10 @@ pub(super) struct CopyStatus {
     pub(super) is_pinned: AtomicBool,
     /// How long the last pinned databases took to copy.
     pub(super) pin_time: Mutex<Duration>,
-    /// When that last failed.
+    /// When that last failed in a way that is likely to repeat.
     pub(super) pin_failed: Mutex<Option<Instant>>,
+    /// Whether one of them changed under its pin.
+    has_pin_yielded: AtomicBool,
 }
 
 /// The volume's files at one position. The copy is neither updated nor deleted until the last clone is dropped.
@@ -104,9 +106,16 @@ impl Frozen {
         *self.status.pin_time.lock() = pinned.since.elapsed();
         // A canceled job leaves the mirror valid.
         background::checkpoint()?;
-        if let Err(error) = &copied {
+        // So does a change of the database. The next pin will probably hold, unless this one follows another change.
+        let has_yielded = copied.as_ref().is_err_and(Changed::is_cause_of);
+        let had_yielded = self.status.has_pin_yielded.swap(has_yielded, Ordering::Relaxed);
+        if let Err(error) = &copied
+            && (had_yielded || !has_yielded)
+        {
             tracing::warn!(%error, "cannot copy a pinned database; snapshots and checks pause for longer");
             *self.status.pin_failed.lock() = Some(Instant::now());
+        }
+        if copied.is_err() && !has_yielded {
             self.discard();
         }
         copied?;

@@ -13,10 +13,16 @@ use crate::util::background::{self, Job};
 const DATABASE: &str = "DECREE_TEST_DATABASE";
 const REPLY: &str = "reply: ";
 const RECONNECT: &str = "reconnect";
+/// Closes the database, moves its main file to `archive.db`, and starts a new one.
+const ARCHIVE: &str = "archive";
+/// Starts a checkpoint that waits for up to an hour on another connection. Replies once it has the writer's lock.
+const START_TIMER: &str = "start the timer";
 /// Small pages let the file end within a block, and make automatic checkpoints frequent.
 const SET_UP: &str = "PRAGMA page_size = 1024; PRAGMA journal_mode = WAL; CREATE TABLE t (id INTEGER PRIMARY KEY, n, pad); \
     WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 500) INSERT INTO t SELECT i, 0, randomblob(700) FROM c";
 const ROWS: &str = "SELECT group_concat(id || ':' || n || ':' || hex(substr(pad, 1, 4))) FROM t";
+const WRITE: &str = "UPDATE t SET n = n + 1 WHERE id = (SELECT min(id) FROM t)";
+const CHANGED: &str = "/data/app.db changed while it was pinned";
 const CHECKPOINT: &str = "PRAGMA wal_checkpoint(TRUNCATE)";
 
 /// Runs each line as SQL, and replies with the first value or the error.
@@ -36,6 +42,14 @@ fn child_application() {
             drop(connection);
             connection = connect();
             connection.execute_batch("SELECT * FROM t WHERE 0").map(|()| String::new())
+        } else if line == ARCHIVE {
+            drop(connection);
+            fs::rename(&path, Path::new(&path).with_file_name("archive.db")).unwrap();
+            connection = connect();
+            connection.execute_batch(SET_UP).map(|()| String::new())
+        } else if line == START_TIMER {
+            start_timer(Path::new(&path), &connection);
+            Ok(String::new())
         } else if line.starts_with("SELECT") || line == CHECKPOINT {
             connection
                 .query_row(&line, [], |row| Ok(format!("{:?}", row.get::<_, rusqlite::types::Value>(0)?)))
@@ -43,6 +57,15 @@ fn child_application() {
             connection.execute_batch(&line).map(|()| String::new())
         };
         println!("{REPLY}{}", reply.unwrap_or_else(|error| format!("error: {error}")));
+    }
+}
+
+fn start_timer(path: &Path, commands: &Connection) {
+    let own = Connection::open(path).unwrap();
+    own.busy_timeout(Duration::from_secs(3600)).unwrap();
+    let timer = std::thread::spawn(move || own.query_row(CHECKPOINT, [], |_| Ok(())).unwrap());
+    while !timer.is_finished() && commands.execute_batch("BEGIN IMMEDIATE; ROLLBACK").is_ok() {
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -79,7 +102,7 @@ impl Application {
     }
 
     fn is_checkpoint_busy(&mut self) -> bool {
-        self.run("UPDATE t SET n = n + 1 WHERE id = (SELECT min(id) FROM t)");
+        self.run(WRITE);
         self.ask(CHECKPOINT) != "Integer(0)"
     }
 }
@@ -118,10 +141,20 @@ impl Pod {
         self.kept.capture(self.volume.path(), &Ignored::default(), pinning, |_| false).await.unwrap().unwrap()
     }
 
-    fn work(&mut self, random: &mut Random) {
+    async fn assert_next_pin_holds(&mut self) {
+        assert!(self.kept.is_warm());
+        let expected = self.application.ask(ROWS);
+        let frozen = self.capture().await;
+        assert!(self.kept.is_pinned() && restored_rows(&frozen) == expected);
+    }
+
+    /// Returns whether a pin may give way. It does to a close, and to a slow checkpoint or recovery, which both hold the
+    /// locks of a waiting checkpoint.
+    fn work(&mut self, random: &mut Random) -> bool {
         let application = &mut self.application;
         let divisor = random.pick(&[2, 3, 50, 400]);
-        match random.pick(&[0, 0, 0, 1, 1, 2, 3, 4, 5, 6]) {
+        let step = random.pick(&[0, 0, 0, 1, 1, 2, 3, 4, 5, 6]);
+        match step {
             0 => application
                 .run(&format!("UPDATE t SET n = n + 1, pad = randomblob(700) WHERE id % {divisor} = 0")),
             1 => application.run("INSERT INTO t (n, pad) SELECT n, randomblob(700) FROM t LIMIT 70"),
@@ -133,9 +166,10 @@ impl Pod {
                 application.run("BEGIN; UPDATE t SET n = -1, pad = randomblob(9000)");
                 application.kill();
                 *application = Application::start(&self.database);
-                application.run(RECONNECT);
+                assert!(application.ask(ROWS).starts_with("Text"));
             }
         }
+        matches!(step, 3 | 5 | 6)
     }
 }
 
@@ -152,14 +186,18 @@ fn restored_rows(frozen: &Frozen) -> String {
             reader.fingerprint(entry, file.as_ref())
         })
         .unwrap();
-    let connection = Connection::open(target.path().join("data/app.db")).unwrap();
+    rows_in(&target.path().join("data/app.db"))
+}
+
+fn rows_in(database: &Path) -> String {
+    let connection = Connection::open(database).unwrap();
     let check: String = connection.query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap();
     assert_eq!(check, "ok");
     format!("{:?}", connection.query_row(ROWS, [], |row| row.get::<_, rusqlite::types::Value>(0)).unwrap())
 }
 
 #[tokio::test]
-async fn a_pinned_copy_has_the_state_at_its_position_whatever_the_application_does_next() {
+async fn a_pinned_copy_has_the_state_at_its_position_unless_the_pin_gives_way() {
     for seed in 0..8 {
         println!("seed {seed}");
         let mut random = Random(seed);
@@ -171,13 +209,19 @@ async fn a_pinned_copy_has_the_state_at_its_position_whatever_the_application_do
             let expected = pod.application.ask(ROWS);
             let frozen = pod.capture().await;
             assert!(pod.kept.is_pinned());
+            let mut may_give_way = false;
             for _ in 0..6 {
-                pod.work(&mut random);
+                may_give_way |= pod.work(&mut random);
             }
             // An abandoned capture must not spoil the next one.
-            if random.pick(&[true, true, false]) {
-                assert!(restored_rows(&frozen) == expected);
+            if random.pick(&[false, false, true]) {
+                continue;
             }
+            match frozen.complete() {
+                Ok(()) => assert!(restored_rows(&frozen) == expected),
+                Err(error) => assert!(may_give_way, "{error}"),
+            }
+            *pod.kept.status.pin_failed.lock() = None;
         }
         let expected = pod.application.ask(ROWS);
         assert!(restored_rows(&pod.capture_with(None).await) == expected);
@@ -185,11 +229,10 @@ async fn a_pinned_copy_has_the_state_at_its_position_whatever_the_application_do
 }
 
 #[tokio::test]
-async fn the_application_cannot_checkpoint_or_leave_wal_mode_until_the_pin_ends() {
+async fn a_checkpoint_that_does_not_wait_is_busy_until_the_pin_ends() {
     let mut pod = Pod::new();
     let frozen = pod.capture().await;
     assert!(pod.application.is_checkpoint_busy());
-    assert!(pod.application.ask("PRAGMA journal_mode = DELETE").contains("locked"));
     frozen.complete().unwrap();
     assert!(!pod.kept.is_pinned() && !pod.application.is_checkpoint_busy());
     assert!(pod.kept.take_pin_time() > Duration::ZERO);
@@ -197,6 +240,54 @@ async fn the_application_cannot_checkpoint_or_leave_wal_mode_until_the_pin_ends(
 
     drop(pod.capture().await);
     assert!(!pod.kept.is_pinned() && !pod.application.is_checkpoint_busy());
+}
+
+#[tokio::test]
+async fn a_pin_gives_way_to_a_timers_checkpoint_so_that_commands_can_write() {
+    let mut pod = Pod::new();
+    let frozen = pod.capture().await;
+    pod.application.run(WRITE);
+    pod.application.run(START_TIMER);
+    // Nothing else ends the pin, so this would fail after a minute.
+    pod.application.run(&format!("PRAGMA busy_timeout = 60000; {WRITE}"));
+    assert_eq!(frozen.complete().unwrap_err().to_string(), CHANGED);
+    drop(frozen);
+    pod.assert_next_pin_holds().await;
+}
+
+#[tokio::test]
+async fn a_pin_does_not_give_way_to_a_long_transaction() {
+    let mut pod = Pod::new();
+    let expected = pod.application.ask(ROWS);
+    let frozen = pod.capture().await;
+    pod.application.run(&format!("BEGIN; {WRITE}"));
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    pod.application.run("COMMIT");
+    assert!(pod.application.is_checkpoint_busy());
+    assert!(restored_rows(&frozen) == expected);
+}
+
+#[tokio::test]
+async fn a_database_that_is_closed_and_moved_under_a_pin_has_all_its_rows() {
+    let mut pod = Pod::new();
+    pod.application.run(WRITE);
+    let frozen = pod.capture().await;
+    assert!(pod.kept.is_pinned());
+    pod.application.run(WRITE);
+    let expected = pod.application.ask(ROWS);
+    pod.application.run(ARCHIVE);
+    assert_eq!(frozen.complete().unwrap_err().to_string(), CHANGED);
+    drop(frozen);
+    assert!(rows_in(&pod.database.with_file_name("archive.db")) == expected);
+    pod.assert_next_pin_holds().await;
+}
+
+#[tokio::test]
+async fn the_application_can_leave_wal_mode_under_a_pin() {
+    let mut pod = Pod::new();
+    let frozen = pod.capture().await;
+    pod.application.run("PRAGMA journal_mode = DELETE");
+    assert_eq!(frozen.complete().unwrap_err().to_string(), CHANGED);
 }
 
 #[tokio::test]
@@ -222,15 +313,17 @@ async fn a_database_is_read_in_the_pause_unless_it_is_large_open_and_in_wal_mode
 }
 
 #[tokio::test]
-async fn a_file_that_changes_under_its_pin_fails_the_copy_and_is_then_read_in_the_pause() {
+async fn a_file_that_changes_under_two_pins_in_a_row_is_then_read_in_the_pause() {
     let pod = Pod::new();
-    let frozen = pod.capture().await;
-    overwrite(&pod.database, 100_000, b"not SQLite");
-    fs::File::open(&pod.database).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-    for error in [frozen.complete().unwrap_err(), frozen.fingerprints().unwrap_err()] {
-        assert_eq!(error.to_string(), "/data/app.db changed while it was pinned");
+    for seconds in [1, 2] {
+        let frozen = pod.capture().await;
+        overwrite(&pod.database, 100_000, b"not SQLite");
+        let modified = std::time::UNIX_EPOCH + Duration::from_secs(seconds);
+        fs::File::open(&pod.database).unwrap().set_modified(modified).unwrap();
+        for error in [frozen.complete().unwrap_err(), frozen.fingerprints().unwrap_err()] {
+            assert_eq!(error.to_string(), CHANGED);
+        }
     }
-    drop(frozen);
     let frozen = pod.capture().await;
     assert!(!pod.kept.is_pinned());
     assert!(fs::read(frozen.root().join("data/app.db")).unwrap() == fs::read(&pod.database).unwrap());
@@ -256,8 +349,6 @@ async fn a_canceled_pin_ends_and_leaves_the_copy_warm() {
         sender.send(frozen.complete()).unwrap();
     }));
     assert!(ended.await.unwrap().is_err());
-    assert!(pod.kept.is_warm() && !pod.application.is_checkpoint_busy());
-    let expected = pod.application.ask(ROWS);
-    let frozen = pod.capture().await;
-    assert!(pod.kept.is_pinned() && restored_rows(&frozen) == expected);
+    assert!(!pod.application.is_checkpoint_busy());
+    pod.assert_next_pin_holds().await;
 }
