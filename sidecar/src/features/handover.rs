@@ -2,8 +2,9 @@
 //!
 //! [`crate::protocol::revisions`] has the protocol, and [`view`] what follows from it for this agent. [`follow`] and
 //! [`respond`] take part in it even while the replica cannot. [`admission`], [`incoming`] and [`outgoing`] do the steps
-//! that involve the application. [`prefetch`] shortens the pause, [`resync`] prepares a handover from a chosen agent.
-//! [`gate`] stops other code in a class that cannot hand over. [`wiring`] connects all this to the rest of the sidecar.
+//! that involve the application. [`prefetch`] and [`long_commands`] shorten the pause, and [`resync`] prepares a handover
+//! from a chosen agent. [`gate`] stops other code in a class that cannot hand over. [`wiring`] connects all this to the rest
+//! of the sidecar.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::log::Log;
+use crate::protocol::long_commands::is_long;
 use crate::protocol::note::{Content, HandoverNote, Note, Presence, Request};
 use crate::replica::{ApplicationHealth, Handle};
 use crate::snapshot::Snapshots;
@@ -25,6 +27,7 @@ mod admission;
 mod follow;
 mod gate;
 mod incoming;
+mod long_commands;
 mod messages;
 mod outgoing;
 mod prefetch;
@@ -65,6 +68,8 @@ pub(crate) struct ReplicaFacts {
     pub(crate) has_hold: bool,
     /// Commands after a blocked one may have been acknowledged, so the class cannot hand over before it.
     pub(crate) has_keys: bool,
+    /// Other keys would have to wait long for a running command.
+    pub(crate) has_long_command: bool,
 }
 
 impl ReplicaFacts {
@@ -73,6 +78,7 @@ impl ReplicaFacts {
         let is_wrong = replica.history().has_wrong_outcomes();
         let has_hold = replica.held_command().is_some();
         let has_keys = replica.log().has_keys();
+        let has_long_command = replica.pace().overlapping_since().is_some_and(is_long);
         replica.with_progress(|progress| Self {
             is_running: progress.state == State::Running,
             has_application: !matches!(
@@ -84,6 +90,7 @@ impl ReplicaFacts {
             blocked_at: progress.blocked_at(),
             has_hold,
             has_keys,
+            has_long_command,
         })
     }
 
@@ -233,13 +240,19 @@ impl Handover {
         Some(self.view().replies(call))
     }
 
-    /// Begins a handover, unless the revisions have changed since `after` or too few `voters` can vote.
+    /// Begins a handover, unless the revisions have changed since `after` or too few `voters` can vote. A release first
+    /// waits for their long commands.
     async fn begin_with_voters(
         &self,
         after: Position,
         request: Request,
         voters: &[Presence],
     ) -> Option<Position> {
+        // A pod that saves its final snapshot is about to be killed.
+        let voters = match request.revision {
+            Some(_) => self.wait_for_long_commands(after, request.generation, voters.to_vec()).await?,
+            None => voters.to_vec(),
+        };
         if !voters.is_empty() && voters.iter().filter(|voter| voter.can_vote).count() * 2 <= voters.len() {
             return None;
         }

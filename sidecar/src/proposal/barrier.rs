@@ -107,6 +107,12 @@ impl Handle {
         .await
     }
 
+    /// A position that covers everything that was committed before the call. In a class with keys, commands up to it may
+    /// still be running.
+    pub(crate) async fn position(&self, limit: Duration) -> Result<Position, Error> {
+        self.within(limit, async { Ok(self.ticket().await?.position) }).await
+    }
+
     /// Like [`Self::wait`], for a request with these `headers` whose caller then reads the application's state.
     pub(crate) async fn wait_for_application(
         &self,

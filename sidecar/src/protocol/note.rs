@@ -188,6 +188,9 @@ pub(crate) struct Presence {
     /// It has caught up, or is blocked at a command.
     pub(crate) can_vote: bool,
     pub(crate) is_leaving: bool,
+    /// A handover would stall other keys for a [long command](super::long_commands). Set from version 12.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_long_command: bool,
     /// Where it accepts forwarded requests.
     pub(crate) address: Option<String>,
 }

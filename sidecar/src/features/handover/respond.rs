@@ -5,6 +5,7 @@ use std::time::Duration;
 use decree_wire::rollout::Role;
 use tokio::time::{Instant, timeout};
 
+use super::long_commands::REPORT_TIME;
 use super::{Handover, ReplicaFacts, View};
 use crate::protocol::note::{Fitness, HandoverNote, Presence};
 use crate::protocol::revisions::Phase;
@@ -15,8 +16,10 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 impl Handover {
     pub(super) async fn respond(&self, replica: &impl Fn() -> ReplicaFacts) {
         let mut renewed = Instant::now();
+        let mut seen = None;
+        let mut seen_at = Instant::now();
         loop {
-            let facts = replica();
+            let mut facts = replica();
             self.view.send_if_modified(|view| {
                 let is_new = view.revisions.open.is_some() && view.blocked_at.is_none() && !facts.has_keys;
                 if is_new {
@@ -29,7 +32,12 @@ impl Handover {
                 has_caught_up && std::mem::take(&mut view.was_retired)
             });
             self.view.send_if_modified(View::become_verifier);
-            let seen = self.view().roll_call;
+            let roll_call = self.view().roll_call;
+            if std::mem::replace(&mut seen, roll_call) != roll_call {
+                seen_at = Instant::now();
+            }
+            // Each change costs a note, so it is reported only while an agent may be waiting for it.
+            facts.has_long_command &= seen.is_some() && seen_at.elapsed() < REPORT_TIME;
             let note = due(&self.view(), facts, renewed.elapsed() >= RENEW_INTERVAL);
             match note {
                 Some(HandoverNote::Abort { begin, why }) => self.abort(begin, &why).await,
@@ -92,7 +100,9 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
     }
     let activation = revisions.active.number;
     let address = view.own.address.clone();
-    let presence = Presence { activation, can_vote, is_leaving, address };
+    // A pod that shuts down has no time to wait, and a blocked command does not end.
+    let has_long_command = replica.has_long_command && !is_leaving && replica.blocked_at.is_none();
+    let presence = Presence { activation, can_vote, is_leaving, has_long_command, address };
     // Retired agents learn from these notes where to forward requests.
     let is_known = view
         .peers

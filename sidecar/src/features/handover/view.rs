@@ -434,7 +434,13 @@ impl View {
                 if self.provided_for.take() == Some(begin) {
                     self.holding = Holding::StateOf(Some(begin));
                 }
-                let presence = Presence { activation, can_vote: true, is_leaving: false, address };
+                let presence = Presence {
+                    activation,
+                    can_vote: true,
+                    is_leaving: false,
+                    has_long_command: false,
+                    address,
+                };
                 self.peers = [(agent, (entry.position, presence))].into();
                 self.roll_call = None;
             }

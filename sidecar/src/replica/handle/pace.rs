@@ -7,6 +7,7 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::replica::state::ReplicaState;
+use crate::replica::state::handlers::ANY_KEY;
 
 /// A replica with more delay than this tells its class that it is behind.
 const VOTE_DELAY: Duration = Duration::from_millis(750);
@@ -46,6 +47,18 @@ impl Pace<'_> {
     /// How long the oldest current command has been in delivery, including retries.
     pub(crate) fn delivering_for(&self) -> Option<Duration> {
         self.state.status.read().delivery.since().map(|since| since.elapsed())
+    }
+
+    /// When the oldest command began that lets other keys continue, if one is running. A handler that outlasts its
+    /// response counts from that response.
+    pub(crate) fn overlapping_since(&self) -> Option<Instant> {
+        let delivery = self.state.status.read().delivery.lanes.values().map(|lane| lane.since).min();
+        let handler = self.state.worker.get().and_then(|worker| {
+            let lingering = worker.lingering.lock();
+            let age = lingering.find(|handler| handler.record.key != ANY_KEY)?.age();
+            Instant::now().checked_sub(age)
+        });
+        delivery.into_iter().chain(handler).min()
     }
 
     /// Whether the application is working on this command or an earlier one, which it has not refused before.

@@ -20,12 +20,14 @@ pub(super) async fn request(
         return Err(Problem::not_found("snapshots are off; set spec.snapshots in the engine"));
     }
     let (Wait::Applied(limit) | Wait::Ordered(limit)) = prefer::wait(&headers);
-    engine.barriers.wait(limit).await?;
-    let position = engine.replica.snapshot_position().ok_or_else(|| {
+    // A long command with a key must not make the request time out.
+    let committed = engine.barriers.position(limit).await?;
+    let applied = engine.replica.snapshot_position().ok_or_else(|| {
         Problem::unavailable(
             "this agent cannot provide a snapshot now; check its status and the engine's conditions",
         )
     })?;
+    let position = committed.max(applied);
     snapshots.want(position);
     Ok((StatusCode::ACCEPTED, Json(json!({"position": position}))))
 }
