@@ -19,13 +19,16 @@ use decree_wire::position::{EngineName, Position};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::log::Log;
 use crate::protocol::rounds::Rounds;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 
+pub(crate) mod ahead;
 mod archived;
+pub(crate) mod baseline;
 pub(crate) mod blocks;
 mod build;
 pub(crate) mod candidate;
@@ -55,6 +58,7 @@ pub(crate) mod observe;
 #[cfg(test)]
 mod old_format_tests;
 pub(crate) mod part;
+mod preparation;
 mod publish;
 mod relocate;
 mod restorable;
@@ -69,6 +73,7 @@ pub(crate) mod status;
 pub(crate) mod store;
 pub(crate) mod timeline;
 mod transfer;
+mod verified;
 pub(crate) mod volume;
 mod volume_state;
 #[cfg(decree_quickstart)]
@@ -82,6 +87,7 @@ use error::Error;
 use kept::KeptCopy;
 use local::LocalStore;
 use manifest::{Lineage, Manifest};
+use preparation::Preparation;
 use s3::S3Store;
 use settings::{Bucket, Settings};
 use staging::StagingArea;
@@ -145,6 +151,9 @@ struct Inner {
     save_time: Mutex<Option<Duration>>,
     /// The position of this agent's last capture, and how long commands waited for it.
     pause: Mutex<Option<(Position, Duration)>>,
+    preparation: Mutex<Option<Preparation>>,
+    /// When the parts of large snapshots in the local store were last verified, by name.
+    verified: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// A round that this agent has won, and the capture that its replica is working on.

@@ -6,7 +6,7 @@
 //! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
 //! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`,
-//! and a revision's `code`.
+//! a revision's `code`, and prepared handovers.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
@@ -148,6 +148,16 @@ pub(crate) enum HandoverNote {
     Offer(Offer),
     /// The reply to an [`Offer`] that names no verifier.
     Fitness(Fitness),
+    /// Asks the active agents for a snapshot at `from` or later, ahead of a handover. It is repeated, and is void if the
+    /// revisions have changed since `from`.
+    Prepare {
+        from: Position,
+    },
+    /// The reply to each [`Self::Prepare`]. It is also sent when `readiness` changes.
+    Preparing {
+        from: Position,
+        readiness: Readiness,
+    },
     /// Makes the active agents stop after this entry. It is void unless `after` is the last change of the revisions.
     Begin {
         after: Position,
@@ -178,6 +188,19 @@ pub(crate) enum HandoverNote {
         begin: Position,
         why: String,
     },
+}
+
+/// How far an active agent is with the snapshot that prepares a handover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Readiness {
+    /// It cannot take one, or its state is too small to need one.
+    Unable,
+    /// It has won no round so far.
+    Willing,
+    Taking,
+    /// It has stored the snapshot at this position, and can provide the changes since.
+    Stored(Position),
 }
 
 /// What an active agent says about itself.
@@ -238,6 +261,9 @@ pub(crate) struct Request {
     /// The revision's code, in a class whose revisions follow that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) code: Option<Box<Code>>,
+    /// The agent that has prepared the handover. No other is elected, and the votes have only digests. From level 23.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) provider: Option<String>,
 }
 
 impl Request {
@@ -634,6 +660,17 @@ mod tests {
             (
                 r#""handover":{"begin":{"after":4,"request":{"revision":"new","generation":2,"voters":3}}}"#,
                 begin(release),
+            ),
+            (
+                r#""handover":{"prepare":{"from":4}}"#,
+                Content::Handover(HandoverNote::Prepare { from: Position(4) }),
+            ),
+            (
+                r#""handover":{"preparing":{"from":4,"readiness":{"stored":7}}}"#,
+                Content::Handover(HandoverNote::Preparing {
+                    from: Position(4),
+                    readiness: Readiness::Stored(Position(7)),
+                }),
             ),
             (
                 r#""handover":{"activate":{"begin":4,"origin":null,"address":"h:1"}}"#,

@@ -148,7 +148,7 @@ pub(crate) enum Format {
     V2,
     /// Adds [`Request::is_tentative`].
     V3,
-    /// Adds the code.
+    /// Adds the code, and [`Request::provider`].
     V4,
 }
 
@@ -213,8 +213,9 @@ impl Revisions {
 
     /// The oldest format that can store these revisions.
     pub(crate) fn format(&self) -> Format {
-        let requests_code = self.open.as_ref().is_some_and(|open| open.request.code.is_some());
-        if self.code.is_some() || self.follows_code() || requests_code {
+        let request = self.open.as_ref().map(|open| &open.request);
+        let requests_v4 = request.is_some_and(|request| request.code.is_some() || request.provider.is_some());
+        if self.code.is_some() || self.follows_code() || requests_v4 {
             return Format::V4;
         }
         if self.tentative_resync().is_some() {
@@ -451,11 +452,19 @@ impl OpenHandover {
         let has_majority = |agent: &&StoppedAgent| {
             leading().filter(|other| other.vote == agent.vote).count() * 2 > self.request.voters
         };
-        match leading().rfind(has_majority) {
+        let provider = self.request.provider.as_ref();
+        let is_eligible =
+            |stopped: &&StoppedAgent| provider.is_none_or(|provider| *provider == stopped.agent);
+        match leading().filter(is_eligible).rfind(has_majority) {
             Some(elected) if is_complete || furthest == self.begin => {
                 self.phase = Phase::Saving(elected.agent.clone(), furthest);
             }
             None if is_complete => {
+                if let Some(provider) = provider.filter(|_| leading().any(|stopped| has_majority(&stopped))) {
+                    return Err(format!(
+                        "pod {provider} has prepared the handover, but is not in the majority"
+                    ));
+                }
                 if let Some(error) = blocking_check_error(&self.votes()) {
                     return Err(error);
                 }

@@ -17,6 +17,7 @@ use super::core::current::Current;
 use super::delivery::Dispatcher;
 use super::journal;
 use super::pipeline::{Pipeline, SkipWatch};
+use super::ports::host::Extent;
 use super::ports::snapshots::SnapshotAccess;
 use super::schema::{Checkpoint, LastEntry};
 use super::values::Values;
@@ -93,13 +94,20 @@ impl<'a> Round<'a> {
     }
 
     /// Stores a handover's snapshot, whose `key` has the round's position. The state must still match any `vote`.
-    pub(super) async fn save(&mut self, key: SnapshotKey, vote: Option<&Vote>) -> Result<(), Error> {
+    pub(super) async fn save(
+        &mut self,
+        key: SnapshotKey,
+        vote: Option<&Vote>,
+        extent: Extent,
+    ) -> Result<(), Error> {
         self.dispatcher.report.set_working(true);
         self.access.snapshots.reclaim_kept_copy();
         self.checks.state.cancel_pin();
         self.checks.drain().await?;
-        let (draft, check) = Box::pin(self.capture(key.origin_of, Occasion::Snapshot)).await?;
+        let (draft, check) = Box::pin(self.capture(key.origin_of, Occasion::Snapshot, extent)).await?;
         let checked = self.checks.finish_now(check).await;
+        // Without a check of its own, an idle one would otherwise prolong the pause.
+        self.checks.state.postpone();
         let own_vote = check::vote(self.digest(), &self.context.options.agent, checked.as_ref());
         let capture = draft.complete(own_vote, checked.as_ref(), vote.is_some_and(Vote::lacks_route))?;
         self.dispatcher.report.set_working(false);
@@ -124,7 +132,7 @@ impl<'a> Round<'a> {
             }
             Task::Capture(sender) => {
                 self.dispatcher.report.set_working(true);
-                let captured = Box::pin(self.capture(None, Occasion::Round)).await;
+                let captured = Box::pin(self.capture(None, Occasion::Round, Extent::Whole)).await;
                 self.dispatcher.report.set_working(false);
                 match captured {
                     Ok((draft, check)) => {
@@ -161,10 +169,13 @@ impl<'a> Round<'a> {
     }
 
     /// This replica's vote in a handover.
-    pub(super) async fn vote(&mut self) -> Vote {
+    pub(super) async fn vote(&mut self, extent: Extent) -> Vote {
         if self.server_errors().is_err() {
             // The digest may equal the other agents', but this vote agrees with none, so that one of them is elected.
             return Vote::with_failed_check(&self.digest(), "", &self.context.options.agent, LACKS_WRITE);
+        }
+        if extent == Extent::Changes {
+            return Vote(self.digest());
         }
         self.access.snapshots.reclaim_kept_copy();
         if self.context.admission.is_chosen() {
@@ -206,6 +217,7 @@ impl<'a> Round<'a> {
         &mut self,
         origin_of: Option<Position>,
         occasion: Occasion,
+        extent: Extent,
     ) -> Result<(Draft, Option<Check>), Error> {
         let unprocessed = || Error::failed("the replica has processed no entry");
         if self.skips.has_changed() {
@@ -230,10 +242,10 @@ impl<'a> Round<'a> {
                     }
                     (DraftState::Captured(CapturedState::Commands(rules)), None)
                 }
-                source => self.copy_state(source, &staging, &id, occasion).await?,
+                source => self.copy_state(source, &staging, &id, occasion, extent).await?,
             };
         // After the copy, so that the hash also shows a loss of state during it.
-        let check = self.read_state(occasion, frozen).await;
+        let check = if extent == Extent::Whole { self.read_state(occasion, frozen).await } else { None };
         let context = self.context;
         let had_changed = context.state.status.read().findings.has_altered_state;
         let is_chosen = context.admission.is_chosen();
@@ -287,6 +299,7 @@ impl<'a> Round<'a> {
         staging: &Staging,
         id: &SnapshotId,
         occasion: Occasion,
+        extent: Extent,
     ) -> Result<(DraftState, Option<Frozen>), Error> {
         self.wait_for_worker().await?;
         let state = if let Source::Http { save, .. } = source {
@@ -299,7 +312,7 @@ impl<'a> Round<'a> {
             let headers = transfer.save(&save, &mut out).await.map_err(Error::Failed)?;
             (DraftState::Exported(out, headers), None)
         } else {
-            self.copy_volume(staging, id, occasion).await?
+            self.copy_volume(staging, id, occasion, extent).await?
         };
         // A restarted application or a new worker would have exported an empty state.
         self.wait_for_worker().await?;
@@ -316,6 +329,7 @@ impl<'a> Round<'a> {
         staging: &Staging,
         id: &SnapshotId,
         occasion: Occasion,
+        extent: Extent,
     ) -> Result<(DraftState, Option<Frozen>), Error> {
         let missing =
             || Error::failed("this pod was created before agents[].snapshot.volume was set; restart it");
@@ -323,9 +337,16 @@ impl<'a> Round<'a> {
         let snapshots = &self.access.snapshots;
         let excluded = Ignored::new(&self.current.settings.class.extensions.snapshot_exclude);
         let pinning = if self.checks.state.finishes_late(occasion) { snapshots.pinning() } else { None };
-        let frozen = snapshots.kept()?.capture(root, &excluded, pinning, |_| false).await?;
+        let kept = snapshots.kept()?;
+        let (frozen, common) = if extent == Extent::Changes {
+            kept.capture_changes(root, &excluded).await?.unzip()
+        } else if occasion == Occasion::Round && snapshots.begin_ahead(id.position) {
+            (snapshots.capture_ahead(id.position, root, &excluded).await?, None)
+        } else {
+            (kept.capture(root, &excluded, pinning, |_| false).await?, None)
+        };
         let state = match &frozen {
-            Some(frozen) => CapturedState::frozen(frozen.clone()),
+            Some(frozen) => CapturedState::frozen(frozen.clone(), common.flatten()),
             None => CapturedState::Copied(snapshots.copy_volume(root, &excluded, id, staging).await?),
         };
         Ok((DraftState::Captured(state), frozen))

@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use super::baseline::Common;
 use super::command::StoredCommand;
 use super::error::Error;
 use super::kept::Frozen;
@@ -36,18 +37,19 @@ pub(crate) enum CapturedState {
     /// The commands are still to be read from the log.
     Commands(Vec<CompactRule>),
     /// The kept copy is still to be compressed. That takes it out, so that it does not stay frozen during the upload.
-    Frozen(Mutex<Option<Frozen>>),
+    Frozen(Mutex<Option<(Frozen, Option<Common>)>>),
 }
 
 impl CapturedState {
-    pub(crate) fn frozen(frozen: Frozen) -> Self {
-        Self::Frozen(Mutex::new(Some(frozen)))
+    /// The blocks that are `common` with a baseline are not read again.
+    pub(crate) fn frozen(frozen: Frozen, common: Option<Common>) -> Self {
+        Self::Frozen(Mutex::new(Some((frozen, common))))
     }
 
     /// Copies any pinned databases, so that they need not wait for the votes. It blocks.
     pub(crate) fn release_pins(&self) -> Result<(), Error> {
         if let Self::Frozen(files) = self
-            && let Some(frozen) = &*files.lock()
+            && let Some((frozen, _)) = &*files.lock()
         {
             frozen.complete()?;
         }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::baseline::Common;
 use super::error::{Error, blocking};
 use super::ignored::Ignored;
 use super::staging::StagingArea;
@@ -22,7 +23,11 @@ use super::volume::walk::{Attempt, until_stable};
 use crate::util::space::{self, Cache};
 use crate::util::task;
 
+mod ahead;
+#[cfg(test)]
+mod ahead_tests;
 mod frozen;
+mod held_pins;
 mod mirror;
 mod pin;
 #[cfg(test)]
@@ -32,7 +37,8 @@ mod tests;
 
 use frozen::CopyStatus;
 pub(crate) use frozen::Frozen;
-use mirror::{Mirror, Pass};
+pub(crate) use held_pins::HeldPins;
+use mirror::{Mirror, Pass, Reading};
 use pin::Pin;
 pub(crate) use pin::Pinning;
 
@@ -108,6 +114,18 @@ impl KeptCopy {
         pinning: Option<Pinning>,
         may_change: impl Fn(&Path) -> bool + Send + 'static,
     ) -> Result<Option<Frozen>, Error> {
+        let captured = self.capture_by(Reading::Everything, volume, excluded, pinning, may_change).await?;
+        Ok(captured.map(|(frozen, _)| frozen))
+    }
+
+    async fn capture_by(
+        self: &Arc<Self>,
+        reading: Reading,
+        volume: &Path,
+        excluded: &Ignored,
+        pinning: Option<Pinning>,
+        may_change: impl Fn(&Path) -> bool + Send + 'static,
+    ) -> Result<Option<(Frozen, Option<Common>)>, Error> {
         let Ok(mut mirror) = timeout(THAW_TIMEOUT, self.mirror.clone().lock_owned()).await else {
             return Ok(None);
         };
@@ -118,7 +136,13 @@ impl KeptCopy {
             self.status.pin_failed.lock().is_some_and(|failed| failed.elapsed() < PIN_RETRY_DELAY);
         let pinning = if has_failed { None } else { pinning };
         blocking(move || {
-            let whole = Pass { pinning, ..Pass::new(&volume, &excluded) };
+            let whole = Pass { pinning, reading, ..Pass::new(&volume, &excluded) };
+            if let Some(mirror) = &mut *mirror {
+                mirror.read_bytes = 0;
+                if reading == Reading::Ahead {
+                    mirror.forget_versions();
+                }
+            }
             // Each pass takes its own pins, because a database may have been replaced since the previous one.
             let mut pins = Vec::new();
             let mut update = |pass| {
@@ -136,7 +160,12 @@ impl KeptCopy {
             });
             let Ok(attempt) = attempt else { return Ok(None) };
             attempt.into_result()?;
-            Ok(Some(Frozen::new(kept.root.clone(), kept.status.clone(), mirror, pins, pinning)))
+            let mut common = None;
+            if let Some(mirror) = mirror.as_mut().filter(|_| reading == Reading::Changes) {
+                tracing::info!(read_bytes = mirror.read_bytes, "copied the changed files for a handover");
+                common = mirror.take_common();
+            }
+            Ok(Some((Frozen::new(kept.root.clone(), kept.status.clone(), mirror, pins, pinning), common)))
         })
         .await
     }

@@ -147,6 +147,7 @@ impl Snapshots {
         *self.0.rounds.lock() = Rounds::anchored_at(position);
         *self.0.request.lock() = None;
         *self.0.restored.lock() = position;
+        self.end_preparation();
     }
 
     /// The position from which the journal must remember which commands it delivered, even beyond the

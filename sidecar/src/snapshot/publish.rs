@@ -63,9 +63,9 @@ impl Snapshots {
             let state = match &capture.state {
                 CapturedState::Copied(state) => state.clone(),
                 CapturedState::Frozen(files) => {
-                    let frozen =
+                    let (frozen, common) =
                         files.lock().take().ok_or_else(|| Error::failed("the capture is used up"))?;
-                    self.compress(frozen, &capture.id, &capture.staging, priority).await?
+                    self.compress(frozen, common, &capture.id, &capture.staging, priority).await?
                 }
                 CapturedState::Commands(rules) => {
                     let rules = if may_compact { rules.clone() } else { Vec::new() };
@@ -94,6 +94,9 @@ impl Snapshots {
         let upload = self.protect(&manifest);
         for part in manifest.parts().filter(|part| !before.has(&part.name)) {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
+        }
+        if self.is_taking_ahead(manifest.id.position) {
+            self.mark_damaged_parts(&manifest, &*store).await?;
         }
         // This deletes the staged files that were not needed, which may be large.
         spawn_blocking(move || drop(capture)).await.map_err(Error::failed)?;

@@ -222,6 +222,9 @@ impl Snapshots {
         if predates_skip || *self.0.wanted.lock() > stored.max(rounds.anchor) {
             return true;
         }
+        if self.is_preparing() {
+            return false;
+        }
         let unsaved = match rounds.anchor {
             // The last snapshot is doubtful or gone. Without S3, it may also still be on its way from a peer.
             Some(anchor)
@@ -300,7 +303,9 @@ impl Snapshots {
             saved = Box::pin(save) => saved,
             never = renew_lease => never,
         };
-        if let Err(error) = self.append(Step::End { round, saved: saved == Ok(Published::Stored) }).await {
+        let is_stored = saved == Ok(Published::Stored);
+        self.end_ahead(round, is_stored);
+        if let Err(error) = self.append(Step::End { round, saved: is_stored }).await {
             tracing::info!(%error, %round, "cannot announce the end of a snapshot");
         }
         if saved? == Published::Lost {

@@ -57,9 +57,7 @@ impl Snapshots {
     async fn copy_missing(&self, manifest: &Manifest, from: &dyn Files) -> Result<Arc<Catalog>, Error> {
         let _upload = self.protect(manifest);
         let store = self.store()?;
-        if manifest.id.origin_of.is_some() && !store.is_remote() {
-            self.mark_damaged_parts(manifest, &*store).await?;
-        }
+        self.mark_damaged_parts(manifest, &*store).await?;
         let catalog = self.refresh().await?;
         let staging = self.staging()?.create()?;
         let repaired = async |name: &str| match catalog.is_damaged(name) {
@@ -76,6 +74,7 @@ impl Snapshots {
         for part in missing {
             store::fetch(from, part, &staging).await?;
             store.upload(&part.name, &staging.path(&part.name)).await?;
+            self.set_verified(manifest, part);
             repaired(&part.name).await?;
         }
         store.write(&manifest.name(), manifest.encode()?).await?;
@@ -91,18 +90,6 @@ impl Snapshots {
             )));
         }
         Ok(catalog)
-    }
-
-    /// Verifies the parts of an origin that are already stored, because its handover is about to rely on this copy.
-    async fn mark_damaged_parts(&self, origin: &Manifest, store: &dyn Store) -> Result<(), Error> {
-        let staging = self.staging()?.create()?;
-        for part in origin.parts() {
-            match store::fetch_or_mark(store, part, &staging).await {
-                Ok(()) | Err(Error::Missing(_) | Error::Damaged(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
     }
 
     /// Deletes the files of a class that its kept snapshots do not need.

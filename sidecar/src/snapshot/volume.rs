@@ -22,6 +22,7 @@ pub(super) mod entry;
 pub(super) mod fixture;
 pub(super) mod folder;
 pub(super) mod layout;
+pub(crate) mod version;
 pub(super) mod walk;
 
 pub(crate) use archive::check as check_archive;

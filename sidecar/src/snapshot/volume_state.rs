@@ -1,5 +1,7 @@
 //! Turns a volume into the state of a snapshot and back.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Snapshots;
+use super::baseline::{Baseline, Common};
 use super::blocks::base;
 use super::blocks::pack::Packing;
 use super::blocks::restore::{Effort, Restored, cancelled, restore};
@@ -56,13 +59,27 @@ impl Snapshots {
     pub(super) async fn compress(
         &self,
         frozen: Frozen,
+        common: Option<Common>,
         id: &SnapshotId,
         staging: &Staging,
         priority: Priority,
     ) -> Result<AppState, Error> {
-        let base = self.stage_base(id, staging).await?;
+        let is_ahead = priority == Priority::Background && self.is_taking_ahead(id.position);
+        let reused = common.zip(self.catalog()).and_then(|(common, catalog)| {
+            Some((base::of_baseline(id, &catalog, &common.baseline.blocks)?, common))
+        });
+        let (base, common) = match reused {
+            Some((base, Common { baseline, files })) => {
+                baseline.linked_into(staging.clone())?;
+                (Some(base), files)
+            }
+            None => (self.stage_base(id, staging).await?, BTreeMap::new()),
+        };
         let packing = Packing { id: id.clone(), base, staging: staging.clone() };
-        let mut job = Job::spawn(move || packing.pack_frozen(&frozen).map(AppState::Blocks));
+        let mut job = Job::spawn(move || {
+            let blocks = packing.pack_frozen(&frozen, &common)?;
+            io::Result::Ok((blocks, is_ahead.then(|| frozen.fingerprints()).transpose()?))
+        });
         if priority == Priority::Background {
             tokio::select! {
                 biased;
@@ -73,7 +90,13 @@ impl Snapshots {
         job.hurry();
         job.wait().await;
         let finished = job.take().ok_or_else(|| Error::failed("the compression has stopped"))??;
-        Ok(finished.output?)
+        let (blocks, fingerprints) = finished.output?;
+        if let Some(fingerprints) = fingerprints {
+            // The upload takes the index out of `staging`.
+            let packed = Baseline { blocks: blocks.clone(), staging: staging.clone() };
+            self.kept()?.set_baseline(packed.linked_into(self.staging()?.create()?)?, fingerprints).await;
+        }
+        Ok(AppState::Blocks(blocks))
     }
 
     async fn stage_base(&self, id: &SnapshotId, staging: &Staging) -> Result<Option<Blocks>, Error> {
@@ -92,6 +115,19 @@ impl Snapshots {
         staged.await.inspect_err(|_| self.0.stale.notify_one())
     }
 
+    /// Restores a volume ahead of a handover, and copies it, so that the pause need not read its files.
+    pub(crate) async fn prefetch_volume(
+        &self,
+        snapshot: &Candidate,
+        volume: Arc<Volume>,
+    ) -> Result<(), Error> {
+        let AppState::Blocks(blocks) = snapshot.manifest.state.clone() else { return Ok(()) };
+        let baseline = Baseline { blocks, staging: self.staging()?.create()? };
+        let restored = self.restore_blocks(snapshot.store.clone(), baseline.clone(), volume.clone()).await?;
+        self.kept()?.copy_prefetched(volume.root(), baseline, restored.fingerprints).await;
+        Ok(())
+    }
+
     /// Makes a volume that has not been released equal to a snapshot's files. Dropping the future cancels that.
     /// Returns `None` for an archive, which is extracted in full.
     ///
@@ -101,25 +137,38 @@ impl Snapshots {
         snapshot: &Candidate,
         volume: Arc<Volume>,
     ) -> Result<Option<Restored>, Error> {
-        let started = Instant::now();
         let store = snapshot.store.clone();
         let staging = self.staging()?.create()?;
-        let cancel = CancellationToken::new();
-        let _cancel_on_drop = cancel.clone().drop_guard();
-        let blocks = match snapshot.manifest.state.clone() {
-            AppState::Blocks(blocks) => blocks,
+        match snapshot.manifest.state.clone() {
+            AppState::Blocks(blocks) => {
+                self.restore_blocks(store, Baseline { blocks, staging }, volume).await.map(Some)
+            }
             AppState::Volume { part } => {
                 self.stage_part(store, &part, &staging).await?;
                 let archive = PartReader::open(&staging, &part)?;
                 blocking(move || Ok(volume.reset(Some(archive))?)).await?;
-                return Ok(None);
+                Ok(None)
             }
             AppState::Http { .. } | AppState::Commands { .. } => {
-                return Err(Error::failed("the snapshot has no files"));
+                Err(Error::failed("the snapshot has no files"))
             }
-        };
+        }
+    }
+
+    /// Stages the index of `wanted`, and restores its files.
+    async fn restore_blocks(
+        &self,
+        store: Arc<dyn Store>,
+        wanted: Baseline,
+        volume: Arc<Volume>,
+    ) -> Result<Restored, Error> {
+        let started = Instant::now();
+        let Baseline { blocks, staging } = wanted;
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
         self.stage_part(store.clone(), &blocks.index, &staging).await?;
         let snapshots = self.clone();
+        let kept = self.kept()?.clone();
         let restored = blocking(move || {
             let mut fetch = |part: &Part| {
                 // Its own directory frees each pack's space as soon as it has been read.
@@ -132,11 +181,19 @@ impl Snapshots {
             if cancel.is_cancelled() {
                 return Err(cancelled());
             }
-            restore(volume.root(), &blocks, &staging, &mut fetch, &cancel)
+            let prefetched = kept.prefetched();
+            let restored =
+                restore(volume.root(), &blocks, &staging, prefetched.as_ref(), &mut fetch, &cancel)?;
+            if prefetched.is_some() {
+                kept.renew_versions(volume.root(), &restored.fingerprints);
+            }
+            Ok(restored)
         })
         .await?;
         let Effort { kept_bytes, written_bytes, fetched_bytes } = restored.effort;
-        tracing::info!(kept_bytes, written_bytes, fetched_bytes, took = ?started.elapsed(), "restored the volume");
-        Ok(Some(restored))
+        let read_bytes = restored.read_bytes;
+        let took = started.elapsed();
+        tracing::info!(kept_bytes, read_bytes, written_bytes, fetched_bytes, ?took, "restored the volume");
+        Ok(restored)
     }
 }

@@ -6,7 +6,7 @@ use decree_wire::position::Position;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{Handover, Holding, Replay, View, messages, prefetch};
+use super::{Handover, Holding, Replay, View, messages, prefetch, provider};
 use crate::protocol::note::{HandoverNote, Request};
 use crate::protocol::revisions::Phase;
 use crate::protocol::snapshot_key::SnapshotKey;
@@ -28,11 +28,18 @@ pub(super) async fn begin(replica: &mut dyn Incoming, handover: &Handover) -> Re
         };
         started?;
     }
-    if !prefetch::run(replica, handover).await {
-        return Ok(false);
-    }
-    handover.change(|view| view.is_prepared = true);
-    let begin = ask_for_class(handover).await;
+    let asking = async {
+        if !prefetch::run(replica, handover).await {
+            return None;
+        }
+        handover.change(|view| view.is_prepared = true);
+        ask_for_class(handover).await
+    };
+    let begin = tokio::select! {
+        biased;
+        begin = Box::pin(asking) => begin,
+        () = prefetch::preparation::renew(handover) => None,
+    };
     handover.change(|view| view.is_prepared = false);
     let Some(begin) = begin else { return Ok(false) };
     tracing::info!(%begin, "a handover to this agent began");
@@ -73,7 +80,10 @@ async fn ask_for_class(handover: &Handover) -> Option<Position> {
         Some(resync) => handover.begin(after, request.with_resync(resync)).await,
         // A request that was withdrawn meanwhile leaves this agent without a roll call.
         None if !needs_majority && handover.view().revisions.awaited_origin.is_none() => None,
-        None => handover.begin_with_voters(after, request, &voters).await,
+        None => {
+            let provider = if voters.is_empty() { None } else { provider::prepared(&handover.view()) };
+            handover.begin_with_voters(after, Request { provider, ..request }, &voters).await
+        }
     }
 }
 
@@ -225,7 +235,8 @@ async fn prepare_origin(
     let is_loaded = handover.view().awaited_snapshot() == Some(key);
     let store = async {
         if !is_loaded && !handover.snapshots.has(key) {
-            replica.save_origin(key).await?;
+            let extent = provider::extent(&handover.view(), begin);
+            replica.save_origin(key, extent).await?;
         }
         handover.snapshots.wait_until_durable(key).await;
         Ok::<_, Error>(())

@@ -118,6 +118,11 @@ pub(super) fn at_gate(view: &View, EngineName { namespace, name }: &EngineName) 
     trouble(reason::CODE_CHANGED, message)
 }
 
+pub(super) fn preparing() -> Trouble {
+    let message = "This pod waits for an active one to take a snapshot, to shorten the handover's pause.";
+    trouble(reason::AWAITING_HANDOVER, message.into())
+}
+
 pub(super) fn prefetching(position: Position) -> Trouble {
     let message =
         format!("This pod fetches the snapshot at position {position}, to shorten the handover's pause.");

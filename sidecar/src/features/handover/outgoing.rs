@@ -10,6 +10,8 @@ use crate::protocol::snapshot_key::SnapshotKey;
 use crate::replica::Halt;
 use crate::replica::ports::host::Outgoing;
 
+pub(super) mod preparation;
+
 /// Returns once the handover that began at `begin` has ended.
 pub(super) async fn stop(
     replica: &mut dyn Outgoing,
@@ -54,7 +56,8 @@ async fn is_voter(replica: &dyn Outgoing, handover: &Handover, begin: Position) 
 
 async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: Position) {
     let agent = handover.view().own.agent.clone();
-    let Some((position, vote)) = replica.vote().await else { return };
+    let extent = provider::extent(&handover.view(), begin);
+    let Some((position, vote)) = replica.vote(extent).await else { return };
     handover.announce(begin, HandoverNote::Stopped { begin, position, vote: vote.0.clone() }).await;
     let elected = Phase::Saving(agent, position);
     handover.wait(|view: &View| view.open(begin).is_some_and(|open| open.phase == elected)).await;
@@ -68,7 +71,7 @@ async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: P
     let key = handover.view().revisions.outgoing_snapshot(position);
     // A class that is blocked right after an earlier handover's position still has that snapshot.
     if !handover.snapshots.has(key)
-        && let Err(error) = replica.save(&vote, key).await
+        && let Err(error) = replica.save(&vote, key, extent).await
     {
         return handover.abort(begin, &format!("cannot take the snapshot: {error}")).await;
     }

@@ -9,9 +9,23 @@ use tokio::time::timeout;
 
 use super::{Handover, View};
 use crate::protocol::vote::Vote;
+use crate::replica::ports::host::Extent;
 
 /// How long an agent without the state check's route waits for the remaining votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How much of the state the handover that began at `begin` handles in its pause.
+pub(super) fn extent(view: &View, begin: Position) -> Extent {
+    let is_prepared = view.open(begin).is_some_and(|open| open.request.provider.is_some());
+    if is_prepared { Extent::Changes } else { Extent::Whole }
+}
+
+/// The agent that has prepared the next handover, if it has also answered the last roll call.
+pub(super) fn prepared(view: &View) -> Option<String> {
+    let (_, agent) = view.preparation.stored()?;
+    let (answered, presence) = view.peers.get(agent)?;
+    (Some(*answered) > view.roll_call && presence.can_vote && !presence.is_leaving).then(|| agent.clone())
+}
 
 /// Why this agent, which was elected with `vote`, must abort the handover. `dispute` describes its dispute, if any.
 pub(super) async fn objection(
@@ -27,6 +41,10 @@ pub(super) async fn objection(
     }
     let view = handover.view();
     let open = view.open(begin)?;
+    // The votes have no states, so only this agent's own round has shown that its state is the majority's.
+    if open.request.provider.is_some() && !handover.snapshots.has_prepared() {
+        return Some(format!("pod {} has restarted since it prepared the handover", view.own.agent));
+    }
     let votes = open.votes();
     // A release may add the state check together with its route. The digests then decide.
     let is_route_new = votes.iter().all(|(_, vote)| vote.lacks_route());

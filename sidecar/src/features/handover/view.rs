@@ -17,6 +17,10 @@ use crate::protocol::revisions::{OpenHandover, Phase, Revisions, StoredRevisions
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::manifest::{Lineage, Manifest};
 
+mod preparation;
+
+use preparation::PreparationState;
+
 /// How long an agent that a handover depends on may stay silent.
 const LEASE: Duration = Duration::from_secs(10);
 /// The wait after the first aborted handover, which doubles up to the maximum.
@@ -88,6 +92,7 @@ pub(crate) struct View {
     pub(super) prefetched: Option<SnapshotKey>,
     /// The agent is past its prefetch, and is asking for the class.
     pub(super) is_prepared: bool,
+    pub(super) preparation: PreparationState,
     pub(super) resync: ResyncState,
     /// The chosen agent of a resync waits for this agent's fitness.
     pub(super) owes_fitness: bool,
@@ -411,10 +416,19 @@ impl View {
         let is_change = self.revisions.changed == entry.position;
         self.track_open();
         self.resync.expire_offer(entry.log_time);
+        if is_change && self.revisions.open.is_none() {
+            self.preparation = PreparationState::default();
+        }
         let Some((agent, note)) = note else { return is_change };
         let activation = self.revisions.active.number;
         match note {
             HandoverNote::RollCall {} => self.roll_call = Some(entry.position),
+            HandoverNote::Prepare { from } if from > self.revisions.changed => {
+                self.preparation.observe_request(from, entry.position);
+            }
+            HandoverNote::Preparing { from, readiness } => {
+                self.preparation.observe_reply(agent, from, readiness)
+            }
             HandoverNote::Offer(offer) => {
                 // The agent must reply even if its configuration does not have the request yet.
                 self.has_history = true;
@@ -477,7 +491,8 @@ impl View {
         let is_silent = |agent: &String| self.heard.get(agent).unwrap_or(&opened).elapsed() >= LEASE;
         let is_voter = |agent: &&String| **agent != open.agent || open.request.revision.is_none();
         let voters = self.heard.keys().filter(is_voter).filter(|agent| !is_silent(agent)).count();
-        let chosen = open.request.resync.as_ref().map(|resync| &resync.pod);
+        let chosen =
+            open.request.resync.as_ref().map(|resync| &resync.pod).or(open.request.provider.as_ref());
         let plain_resync = open.request.plain_resync();
         let is_wanted = self.wanted().is_some() || self.may_start_class() || plain_resync.is_some();
         let is_withdrawn =

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::TaskTracker;
 
 use super::view::Participant;
-use super::{Handover, View};
+use super::{Handover, View, outgoing};
 use crate::config::Pod;
 use crate::log::Log;
 use crate::replica::Handle;
@@ -79,7 +79,8 @@ impl HandoverSlot {
             draining.await;
             handover.start_leaving();
         };
-        tokio::join!(handover.run(replica), announce_shutdown, self.find_active_agents(handover));
+        let prepare = Box::pin(outgoing::preparation::run(handover, replica));
+        tokio::join!(handover.run(replica), prepare, announce_shutdown, self.find_active_agents(handover));
     }
 
     async fn find_active_agents(&self, handover: &Handover) {

@@ -70,6 +70,18 @@ fn an_agent_of_the_majority_takes_the_snapshot() {
 }
 
 #[test]
+fn only_the_agent_that_has_prepared_a_handover_is_elected_and_only_in_the_majority() {
+    for (vote, expected) in [("x", Some(Phase::Saving("c".into(), BEGIN))), ("wrong", None)] {
+        let mut class = Class::handing_over(Some("new"), 3);
+        class.0.open.as_mut().unwrap().request.provider = Some("c".into());
+        class.stop("a", 11, "x");
+        assert_eq!(class.stop("b", 11, "x"), Some(Phase::Stopping));
+        assert_eq!(class.stop("c", 11, vote), expected);
+        assert!(class.0.failure.is_none_or(|failure| failure.why.starts_with("pod c has prepared")));
+    }
+}
+
+#[test]
 fn a_blocked_class_hands_over_only_if_no_agent_has_passed_the_command() {
     for (third, expected) in [(5, Some(Phase::Saving("c".into(), Position(5)))), (11, None)] {
         let mut class = Class::handing_over(Some("new"), 3);

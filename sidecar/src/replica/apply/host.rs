@@ -11,13 +11,12 @@ use crate::replica::capture::Round;
 use crate::replica::context::Context;
 use crate::replica::halt::Halt;
 use crate::replica::pipeline::Pipeline;
-use crate::replica::ports::host::{Host, Incoming, Outgoing, Saving};
+use crate::replica::ports::host::{Extent, Host, Incoming, Outgoing, Saving};
 use crate::replica::resume;
 use crate::replica::status::publisher::Writer;
 use crate::replica::status::{Halted, Halts};
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;
-use crate::snapshot::ignored::Ignored;
 
 pub(super) struct ReplicaHost<'a> {
     context: &'a Context,
@@ -117,19 +116,16 @@ impl Incoming for ReplicaHost<'_> {
     async fn prefetch(&mut self, snapshot: &Candidate) -> Result<(), Error> {
         let Some(access) = &self.context.snapshots else { return Ok(()) };
         let Some(volume) = &self.context.volume else { return Ok(()) };
-        access.snapshots.restore_volume(snapshot, volume.clone()).await?;
-        // The new revision's origin is captured in the pause. A restored volume has no excluded files.
-        access.snapshots.kept()?.warm(volume.root(), &Ignored::new(&[])).await;
-        Ok(())
+        access.snapshots.prefetch_volume(snapshot, volume.clone()).await
     }
 
     async fn wait_for_application(&mut self) -> Result<(), Halt> {
         self.pipeline.dispatcher.wait_for_instance(self.stop).await.map(drop)
     }
 
-    async fn save_origin(&mut self, key: SnapshotKey) -> Result<(), Error> {
+    async fn save_origin(&mut self, key: SnapshotKey, extent: Extent) -> Result<(), Error> {
         self.record_instance()?;
-        self.round()?.save(key, None).await
+        self.round()?.save(key, None, extent).await
     }
 
     fn set_start_head(&self, head: Position) {
@@ -161,12 +157,12 @@ impl Outgoing for ReplicaHost<'_> {
         Ok(())
     }
 
-    async fn vote(&mut self) -> Option<(Position, Vote)> {
+    async fn vote(&mut self, extent: Extent) -> Option<(Position, Vote)> {
         if self.pipeline.checks.replay.contradiction().is_some() && !self.context.admission.is_chosen() {
             return None;
         }
         let mut round = Round::at_checkpoint(self.context, self.pipeline)?;
-        let vote = round.vote().await;
+        let vote = round.vote(extent).await;
         Some((round.last.position, vote))
     }
 
@@ -174,12 +170,12 @@ impl Outgoing for ReplicaHost<'_> {
         self.pipeline.checks.peers.objection()
     }
 
-    async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error> {
+    async fn save(&mut self, vote: &Vote, key: SnapshotKey, extent: Extent) -> Result<(), Error> {
         if self.context.admission.is_chosen() {
             self.wait_for_application().await.map_err(|_| Error::failed("the application restarted"))?;
             self.record_instance()?;
         }
-        self.round()?.save(key, Some(vote)).await
+        self.round()?.save(key, Some(vote), extent).await
     }
 
     fn instance_tag(&self) -> Option<u32> {

@@ -16,6 +16,7 @@ use crate::snapshot::files::outline::Outline;
 use crate::snapshot::files::{self, FileState, Files, Memo, Scope, memo, stamp};
 use crate::snapshot::kept::{Frozen, Pinning};
 use crate::snapshot::volume::content::{Fingerprints, fingerprints};
+use crate::snapshot::volume::version::KnownFiles;
 
 #[derive(Debug)]
 pub(crate) struct FileChecker {
@@ -29,6 +30,8 @@ pub(crate) struct FileChecker {
     memo: Arc<Mutex<Memo>>,
     /// The outline of a volume that has not been checked since it was restored.
     pub(super) restored: Option<Arc<Outline>>,
+    /// The files that its first check need not read, unless the application's start has changed them.
+    restored_files: KnownFiles,
 }
 
 impl FileChecker {
@@ -41,6 +44,7 @@ impl FileChecker {
             last: None,
             memo: Arc::default(),
             restored: None,
+            restored_files: KnownFiles::default(),
         }
     }
 
@@ -48,8 +52,12 @@ impl FileChecker {
         *self.under_load.borrow()
     }
 
-    /// Whether a check would have to wait for the kept copy.
+    /// Whether a check would have to wait for the kept copy, or could make a handover wait for it.
     pub(super) fn is_busy(&self) -> bool {
+        self.is_copy_busy() || self.snapshots.is_provider()
+    }
+
+    fn is_copy_busy(&self) -> bool {
         self.snapshots.kept().is_ok_and(|kept| kept.is_busy())
     }
 
@@ -85,12 +93,14 @@ impl FileChecker {
         let root = self.root.clone();
         let scope = self.scope.clone();
         let area = self.snapshots.staging()?.clone();
-        let memo = blocking(move || {
+        let (memo, known) = blocking(move || {
             let files = files.map_or_else(|| fingerprints(&root, &scope.excluded), Ok)?;
-            Ok(Memo::of_restored(&root, &files, &scope, &area.create()?, hash)?)
+            let memo = Memo::of_restored(&root, &files, &scope, &area.create()?, hash)?;
+            Ok((memo, KnownFiles::of_unused(&root, &files)?))
         })
         .await?;
         self.restored = Some(memo.outline());
+        self.restored_files = known;
         self.memo = Arc::new(Mutex::new(memo));
         Ok(())
     }
@@ -153,21 +163,22 @@ impl FileChecker {
         hashed.await.map(known)
     }
 
-    async fn recall(&self) -> Option<FileState> {
+    async fn recall(&mut self) -> Option<FileState> {
         let root = self.root.clone();
         let scope = self.scope.clone();
         let memo = self.memo.clone();
         let kept = self.snapshots.kept().ok()?.clone();
+        let known = std::mem::take(&mut self.restored_files);
         let recalled = blocking(move || {
             let files = kept.fingerprints(&root, &scope.excluded);
-            let files = files.map_or_else(|| fingerprints(&root, &scope.excluded), Ok)?;
+            let files = files.map_or_else(|| known.fingerprints(&root, &scope.excluded), Ok)?;
             Ok(memo.lock().recall(&root, &files, &scope))
         });
         recalled.await.ok()?
     }
 
     async fn freeze(&self, occasion: Occasion, pinning: Option<Pinning>) -> Option<Frozen> {
-        if self.is_busy() && !occasion.is_for_snapshot() {
+        if self.is_copy_busy() && !occasion.is_for_snapshot() {
             return None;
         }
         let ignored = self.scope.ignored.clone();

@@ -10,6 +10,15 @@ use crate::replica::halt::Halt;
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;
 
+/// What a handover does with the application's state while commands wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// It reads and checks all of it.
+    Whole,
+    /// It stores what has changed since a [prepared](crate::snapshot::ahead) snapshot, whose round checked it.
+    Changes,
+}
+
 /// What it takes to find out whether the agent is active.
 #[async_trait]
 pub(crate) trait Host: Incoming + Outgoing {
@@ -58,7 +67,7 @@ pub(crate) trait Incoming: Saving {
     async fn wait_for_application(&mut self) -> Result<(), Halt>;
 
     /// Stores a snapshot of the state that the application has made of the loaded one.
-    async fn save_origin(&mut self, key: SnapshotKey) -> Result<(), Error>;
+    async fn save_origin(&mut self, key: SnapshotKey, extent: Extent) -> Result<(), Error>;
 
     /// Makes the entries before `head` count as a replay, and no others.
     fn set_start_head(&self, head: Position);
@@ -80,13 +89,13 @@ pub(crate) trait Outgoing: Saving {
     fn check_at_checkpoint(&mut self) -> Result<(), Halt>;
 
     /// The checkpoint's position and the vote on the state there. `None` if the replica cannot provide a snapshot.
-    async fn vote(&mut self) -> Option<(Position, Vote)>;
+    async fn vote(&mut self, extent: Extent) -> Option<(Position, Vote)>;
 
     /// A clause that says why that vote is not enough by itself, if the state is disputed.
     fn dispute(&self) -> Option<String>;
 
     /// Stores a snapshot of the state for which `vote` was cast.
-    async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error>;
+    async fn save(&mut self, vote: &Vote, key: SnapshotKey, extent: Extent) -> Result<(), Error>;
 
     /// See [`crate::replica::Handle::instance_tag`].
     fn instance_tag(&self) -> Option<u32>;

@@ -37,6 +37,20 @@ pub(crate) fn choose(id: &SnapshotId, catalog: &Catalog, keep: u32) -> Option<Bl
     Some(without_wasteful_packs(base.clone()))
 }
 
+/// A handover's `baseline`, with only the packs that the newest snapshot built on it still has. `None` if there is none.
+pub(crate) fn of_baseline(id: &SnapshotId, catalog: &Catalog, baseline: &Blocks) -> Option<Blocks> {
+    let stored = catalog.of(&id.class).filter(|manifest| {
+        manifest.id.position <= id.position
+            && manifest.id.origin_of.is_none()
+            && catalog.is_reusable(manifest)
+    });
+    stored.filter_map(blocks).rev().find_map(|source| {
+        let mut base = baseline.clone();
+        base.packs.retain(|pack| source.packs.iter().any(|kept| kept.part == pack.part));
+        (!base.packs.is_empty()).then_some(base)
+    })
+}
+
 fn blocks(manifest: &Manifest) -> Option<&Blocks> {
     if let AppState::Blocks(blocks) = &manifest.state { Some(blocks) } else { None }
 }

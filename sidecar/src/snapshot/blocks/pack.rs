@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::base::pack_bytes;
 use super::index::{self, Block, IndexReader, IndexWriter};
+use crate::snapshot::baseline::CommonBlocks;
 use crate::snapshot::error::Error;
 use crate::snapshot::ignored::Ignored;
 use crate::snapshot::kept::Frozen;
 use crate::snapshot::manifest::{Blocks, Pack, SnapshotId};
 use crate::snapshot::part::{PartReader, PartWriter};
 use crate::snapshot::staging::Staging;
-use crate::snapshot::volume::content::{BlockReader, Fingerprint, Key, random_key};
+use crate::snapshot::volume::content::{BlockReader, Fingerprint, Key, block_length, random_key};
 use crate::snapshot::volume::entry::Entry;
 use crate::snapshot::volume::walk::{Attempt, read_twice, until_stable};
 
@@ -26,10 +27,18 @@ pub(crate) struct Packing {
 }
 
 impl Packing {
-    pub(crate) fn pack_frozen(&self, frozen: &Frozen) -> io::Result<Blocks> {
+    /// Packs the kept copy. It does not read the blocks that its files have in `common` with the base.
+    pub(crate) fn pack_frozen(
+        &self,
+        frozen: &Frozen,
+        common: &BTreeMap<PathBuf, CommonBlocks>,
+    ) -> io::Result<Blocks> {
         let mut packer = Packer::new(self)?;
         let mut reader = BlockReader::new();
-        frozen.read(&mut |entry, file| packer.add(&mut reader, entry, file))?;
+        frozen.read(&mut |entry, file| match (common.get(entry.path()), file) {
+            (Some(common), Some(file)) => packer.add_changes(&mut reader, entry, &file, common),
+            (_, file) => packer.add(&mut reader, entry, file),
+        })?;
         packer.finish()
     }
 
@@ -99,25 +108,74 @@ impl<'a> Packer<'a> {
         }
         reader.read(&file, entry.length(), |number, bytes| {
             fingerprint.add(number, bytes);
-            self.length += bytes.len() as u64;
-            let hash = index::hash(&self.key, bytes);
-            let block = match self.find_in_base(number, hash)? {
-                Some(block) => {
-                    self.packs[usize::from(block.pack)].live += bytes.len() as u64;
-                    block
-                }
-                None => self.append(number, hash, bytes)?,
-            };
-            self.index.block(&block)
+            let earlier = self.base_block(number)?;
+            self.add_block(number, bytes, earlier)
         })?;
         Ok(fingerprint.0)
     }
 
-    fn find_in_base(&mut self, number: u64, hash: u128) -> io::Result<Option<Block>> {
+    /// Like [`Self::add`], but reads only the blocks that have changed, or whose pack cannot be reused.
+    fn add_changes(
+        &mut self,
+        reader: &mut BlockReader,
+        entry: &Entry,
+        file: &File,
+        common: &CommonBlocks,
+    ) -> io::Result<u128> {
+        let mismatch =
+            || io::Error::other(format!("the copy of /{} is not as it was stored", entry.path().display()));
+        self.index.entry(entry)?;
+        let mut fingerprint = Fingerprint(Fingerprint::new(entry).0.wrapping_add(common.fingerprint));
+        if let Some(base) = &mut self.base {
+            base.seek(entry.path())?;
+        }
+        for (number, is_common) in (0..).zip(&common.is_common) {
+            let earlier = self.base_block(number)?;
+            if !is_common {
+                if let Some(bytes) = reader.block(file, entry.length(), number)? {
+                    fingerprint.add(number, bytes);
+                    self.add_block(number, bytes, earlier)?;
+                }
+                continue;
+            }
+            let block = earlier.ok_or_else(mismatch)?;
+            if !self.reuse(&block, block_length(entry.length(), number))? {
+                let bytes = reader.block(file, entry.length(), number)?;
+                let bytes = bytes.filter(|bytes| index::hash(&self.key, bytes) == block.hash);
+                self.add_block(number, bytes.ok_or_else(mismatch)?, None)?;
+            }
+        }
+        Ok(fingerprint.0)
+    }
+
+    /// Stores a block, unless the base has the same one as `earlier`.
+    fn add_block(&mut self, number: u64, bytes: &[u8], earlier: Option<Block>) -> io::Result<()> {
+        let hash = index::hash(&self.key, bytes);
+        if let Some(earlier) = earlier.filter(|earlier| earlier.hash == hash)
+            && self.reuse(&earlier, bytes.len() as u64)?
+        {
+            return Ok(());
+        }
+        self.length += bytes.len() as u64;
+        let block = self.append(number, hash, bytes)?;
+        self.index.block(&block)
+    }
+
+    /// References a block of the base. Returns `false` instead if its pack cannot be reused.
+    fn reuse(&mut self, block: &Block, length: u64) -> io::Result<bool> {
+        let Some(&pack) = self.reusable.get(&block.pack) else { return Ok(false) };
+        self.length += length;
+        self.packs[usize::from(pack)].live += length;
+        self.index.block(&Block { pack, ..*block })?;
+        Ok(true)
+    }
+
+    /// Skips to this block of the current file in the base.
+    fn base_block(&mut self, number: u64) -> io::Result<Option<Block>> {
         let Some(base) = &mut self.base else { return Ok(None) };
         while let Some(block) = base.block_up_to(number)? {
-            if block.number == number && block.hash == hash {
-                return Ok(self.reusable.get(&block.pack).map(|&pack| Block { pack, ..block }));
+            if block.number == number {
+                return Ok(Some(block));
             }
         }
         Ok(None)

@@ -1,7 +1,8 @@
 //! Makes a directory equal to a snapshot, whatever it holds, and fetches only the packs with blocks that differ.
 //!
 //! Every block is compared with its hash in the index, whether it is kept or written. An interrupted restore is therefore
-//! simply repeated. Nothing else may use the directory meanwhile.
+//! simply repeated. Nothing else may use the directory meanwhile. A file that has not changed since it was prefetched is
+//! not read, because the earlier index has its hashes.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -13,6 +14,7 @@ use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
 
 use super::index::{self, Block, IndexReader};
+use crate::snapshot::baseline::Prefetched;
 use crate::snapshot::error::Error;
 use crate::snapshot::hashed_file::CHUNK_BYTES;
 use crate::snapshot::manifest::Blocks;
@@ -30,6 +32,8 @@ const MAX_RUNS: usize = 1 << 16;
 #[derive(Debug)]
 pub(crate) struct Restored {
     pub(crate) effort: Effort,
+    /// How much of the directory was read.
+    pub(crate) read_bytes: u64,
     /// What a read of the directory would now find.
     pub(crate) fingerprints: Fingerprints,
 }
@@ -51,11 +55,19 @@ pub(crate) fn restore(
     root: &Path,
     blocks: &Blocks,
     staging: &Staging,
+    prefetched: Option<&Prefetched>,
     fetch: Fetch<'_>,
     cancel: &CancellationToken,
 ) -> Result<Restored, Error> {
     let open_index = || IndexReader::new(PartReader::open(staging, &blocks.index)?);
     let mut index = open_index()?;
+    let earlier = prefetched
+        .map(|Prefetched { baseline, .. }| {
+            IndexReader::new(PartReader::open(&baseline.staging, &baseline.blocks.index)?)
+        })
+        .transpose()?;
+    // The hashes of another chain have another key.
+    let mut earlier = earlier.filter(|earlier| earlier.key == index.key);
     let mut layout = Layout::new(root)?;
     let mut reader = BlockReader::new();
     let mut content = Content {
@@ -66,15 +78,27 @@ pub(crate) fn restore(
         missing: BTreeMap::new(),
         runs: 0,
         effort: Effort::default(),
+        read_bytes: 0,
         root,
         contents: Fingerprints::new(),
     };
     while let Some(entry) = index.entry()? {
         check(cancel)?;
+        // Placing the file changes its version.
+        let known = prefetched.and_then(|prefetched| prefetched.files.unchanged(root, entry.path()));
         if let Some(file) = layout.place(&entry).map_err(|error| failed_at(entry.path(), &error))? {
             let target = Target { path: entry.path().into(), length: entry.length() };
             content.contents.insert(entry.path().to_owned(), Fingerprint::new(&entry).0);
-            content.compare(&mut reader, &mut index, &file, &target)?;
+            match earlier.as_mut().zip(known) {
+                // A file that the layout has replaced is empty.
+                Some((earlier, (version, fingerprint))) if file.metadata()?.len() == version.length => {
+                    earlier.seek(entry.path())?;
+                    let existing =
+                        KnownFile { file: &file, length: version.length, fingerprint, index: earlier };
+                    content.compare_indexes(&mut reader, &mut index, existing, &target)?;
+                }
+                _ => content.compare(&mut reader, &mut index, &file, &target)?,
+            }
         }
     }
     layout.remove_remaining()?;
@@ -88,7 +112,7 @@ pub(crate) fn restore(
         let fingerprint = content.contents.remove(entry.path()).unwrap_or(Fingerprint::new(&entry).0);
         insert_fingerprint(&mut fingerprints, &entry, fingerprint);
     }
-    Ok(Restored { effort: content.effort, fingerprints })
+    Ok(Restored { effort: content.effort, read_bytes: content.read_bytes, fingerprints })
 }
 
 pub(crate) fn cancelled() -> Error {
@@ -107,6 +131,14 @@ struct Target {
     /// Relative to the directory.
     path: Rc<Path>,
     length: u64,
+}
+
+/// An existing file whose blocks are the next ones in an earlier index.
+struct KnownFile<'a> {
+    file: &'a File,
+    length: u64,
+    fingerprint: u128,
+    index: &'a mut IndexReader<PartReader>,
 }
 
 /// Missing blocks that are adjacent both in their file and in their pack.
@@ -132,6 +164,7 @@ struct Content<'a> {
     missing: BTreeMap<u16, Vec<Run>>,
     runs: usize,
     effort: Effort,
+    read_bytes: u64,
     root: &'a Path,
     /// The fingerprint of each file, from the blocks that are known to be right so far.
     contents: Fingerprints,
@@ -150,6 +183,7 @@ impl Content<'_> {
             file.set_len(target.length)?;
         }
         let compared = target.length.min(existing.next_multiple_of(BLOCK_BYTES));
+        self.read_bytes += compared;
         let mut kept = Fingerprint(0);
         reader.read(file, compared, |number, bytes| {
             check(self.cancel)?;
@@ -170,6 +204,50 @@ impl Content<'_> {
             self.add_missing(target, &block)?;
         }
         self.add_blocks(&target.path, kept);
+        Ok(())
+    }
+
+    /// Like [`Self::compare`], but reads only the blocks that it replaces, to take them out of the fingerprint.
+    fn compare_indexes(
+        &mut self,
+        reader: &mut BlockReader,
+        index: &mut IndexReader<PartReader>,
+        existing: KnownFile<'_>,
+        target: &Target,
+    ) -> Result<(), Error> {
+        let KnownFile { file, length, fingerprint, index: earlier } = existing;
+        let mut replaced = Fingerprint(length.into());
+        while let Some(old) = earlier.block_up_to(u64::MAX)? {
+            let mut new = None;
+            while let Some(block) = index.block_up_to(old.number)? {
+                if block.number == old.number {
+                    new = Some(block);
+                } else {
+                    self.add_missing(target, &block)?;
+                }
+            }
+            if new.is_some_and(|new| new.hash == old.hash) {
+                self.effort.kept_bytes += block_length(length, old.number);
+                continue;
+            }
+            check(self.cancel)?;
+            let bytes = reader.block(file, length, old.number)?;
+            let bytes = bytes.filter(|bytes| index::hash(&self.key, bytes) == old.hash);
+            let bytes = bytes.ok_or_else(|| failed_at(&target.path, &io::Error::other("it has changed")))?;
+            self.read_bytes += bytes.len() as u64;
+            replaced.add(old.number, bytes);
+            match new {
+                Some(new) => self.add_missing(target, &new)?,
+                None => clear_block(file, length, old.number)?,
+            }
+        }
+        if length != target.length {
+            file.set_len(target.length)?;
+        }
+        while let Some(block) = index.block_up_to(u64::MAX)? {
+            self.add_missing(target, &block)?;
+        }
+        self.add_blocks(&target.path, Fingerprint(fingerprint.wrapping_sub(replaced.0)));
         Ok(())
     }
 

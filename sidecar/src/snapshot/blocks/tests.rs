@@ -1,5 +1,6 @@
 //! Tests of packing directories and restoring them over whatever another directory holds.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
@@ -63,7 +64,7 @@ impl Chain {
             packs = packs.checked_sub(1).ok_or_else(|| Error::failed("interrupted"))?;
             Ok(PartReader::open(staging, part)?)
         };
-        let restored = restore(into, blocks, staging, &mut fetch, &CancellationToken::new())?;
+        let restored = restore(into, blocks, staging, None, &mut fetch, &CancellationToken::new())?;
         assert_eq!(restored.fingerprints, fingerprints(into, &Ignored::default()).unwrap());
         Ok(restored.effort)
     }
@@ -90,7 +91,7 @@ async fn a_restored_tree_equals_its_original_whatever_the_directory_held() {
             for root in [chain.source.as_path(), frozen.root()] {
                 assert_eq!(frozen.fingerprints().unwrap(), fingerprints(root, &nothing).unwrap());
             }
-            let from_copy = chain.packing.pack_frozen(&frozen).unwrap();
+            let from_copy = chain.packing.pack_frozen(&frozen, &BTreeMap::new()).unwrap();
             let empty = TempDir::new().unwrap();
             chain.try_restore(&from_copy, empty.path(), usize::MAX).unwrap();
             assert_eq!(describe(empty.path()), describe(&chain.source));

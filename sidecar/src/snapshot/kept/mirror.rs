@@ -3,7 +3,7 @@
 //! The hashes of the directory's blocks are in memory, so an update reads only the volume. So is the metadata, which
 //! leaves the directory readable and writable whatever the application's permissions are.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::pin::{MAX_PINS, Pin, Pinning};
+use crate::snapshot::baseline::{Baseline, Common, CommonBlocks, Prefetched};
 use crate::snapshot::hashed_file::CHUNK_BYTES;
 use crate::snapshot::ignored::Ignored;
 use crate::snapshot::volume::content::{
@@ -19,6 +20,7 @@ use crate::snapshot::volume::content::{
 };
 use crate::snapshot::volume::entry::{Entry, Kind, as_path};
 use crate::snapshot::volume::folder::remove;
+use crate::snapshot::volume::version::{KnownFiles, Version};
 use crate::snapshot::volume::walk::walk;
 
 /// A quarter of the sidecar's default limit. It suffices for 16 GiB, or for about 150,000 small files.
@@ -33,6 +35,10 @@ pub(super) struct Mirror {
     root: PathBuf,
     /// In the order of their paths.
     pub(super) copies: VecDeque<Copied>,
+    /// The snapshot that [`Copied::stored`] refers to.
+    baseline: Option<Baseline>,
+    /// How much of the volume was read since this was last reset.
+    pub(super) read_bytes: u64,
 }
 
 pub(super) struct Copied {
@@ -42,6 +48,27 @@ pub(super) struct Copied {
     length: u64,
     /// The hash of each block, or 0 if it holds only zeros.
     hashes: Vec<u64>,
+    /// While the volume's file has this version, the copy is equal to it.
+    version: Option<Version>,
+    /// Set if the baseline has the file as it once was.
+    stored: Option<Stored>,
+}
+
+struct Stored {
+    fingerprint: u128,
+    /// For each block, whether it has been written since. Later blocks are new.
+    is_changed: Vec<bool>,
+}
+
+/// How a pass uses the [`Version`] of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// It does not.
+    Everything,
+    /// Like [`Self::Changes`], after all versions were forgotten.
+    Ahead,
+    /// It skips a file whose version is the same, and takes that of each file that it reads.
+    Changes,
 }
 
 /// What one update reads.
@@ -53,12 +80,13 @@ pub(super) struct Pass<'a> {
     pub(super) trusts_times: bool,
     /// Skips the databases that it can pin.
     pub(super) pinning: Option<Pinning>,
+    pub(super) reading: Reading,
 }
 
 impl<'a> Pass<'a> {
     /// A pass that reads every byte.
     pub(super) fn new(volume: &'a Path, excluded: &'a Ignored) -> Self {
-        Self { volume, excluded, trusts_times: false, pinning: None }
+        Self { volume, excluded, trusts_times: false, pinning: None, reading: Reading::Everything }
     }
 }
 
@@ -100,7 +128,7 @@ impl Mirror {
             return Err(io::Error::other("the previous copy could not be deleted"));
         }
         DirBuilder::new().recursive(true).mode(0o700).create(root)?;
-        Ok(Self { root: root.to_owned(), copies: VecDeque::new() })
+        Ok(Self { root: root.to_owned(), copies: VecDeque::new(), baseline: None, read_bytes: 0 })
     }
 
     /// Reads the volume once, and passes each path that has changed to `changed`. Keeps the copy's size in `bytes`.
@@ -145,13 +173,94 @@ impl Mirror {
             blocks += 1;
             if blocks % BOUNDS_BLOCKS == 1 { check_bounds() } else { Ok(()) }
         };
+        copied.version = None;
+        let version = Version::take(entry, pin.file());
         copied.copy_blocks(&mut reader, entry, pin.file(), &self.root, &mut before_block)?;
         let mut again = Fingerprint::new(entry);
         reader.read(pin.file(), entry.length(), |number, block| {
             again.add(number, block);
             before_block()
         })?;
-        if again.0 == copied.fingerprint { pin.check_unchanged() } else { Err(pin.changed()) }
+        if again.0 != copied.fingerprint {
+            return Err(pin.changed());
+        }
+        pin.check_unchanged()?;
+        copied.version = version;
+        Ok(())
+    }
+
+    /// Makes the next pass read every file.
+    pub(super) fn forget_versions(&mut self) {
+        for copied in &mut self.copies {
+            copied.version = None;
+        }
+    }
+
+    /// Takes the versions of the files in an unused `volume` whose `fingerprints` are those of their copies.
+    pub(super) fn renew_versions(&mut self, volume: &Path, fingerprints: &Fingerprints) -> io::Result<()> {
+        walk(volume, &Ignored::default(), &mut |entry, file| {
+            if let Ok(index) = self.copies.binary_search_by(|copied| copied.entry.path().cmp(entry.path()))
+                && let copied = &mut self.copies[index]
+                && copied.version.is_some()
+                && copied.entry.kind == entry.kind
+                && fingerprints.get(entry.path()) == Some(&copied.fingerprint)
+            {
+                copied.version = file.and_then(|file| Version::of_unused(entry, &file));
+                copied.entry = entry.clone();
+            }
+            Ok(())
+        })
+        .map(drop)
+    }
+
+    /// Notes from now on which blocks come to differ from `baseline`, whose files have these `fingerprints`.
+    pub(super) fn set_baseline(&mut self, baseline: Baseline, fingerprints: &Fingerprints) {
+        self.baseline = Some(baseline);
+        for copied in &mut self.copies {
+            // Only a version shows that the last read of the file ran to its end.
+            let is_stored = copied.version.is_some()
+                && fingerprints.get(copied.entry.path()) == Some(&copied.fingerprint);
+            copied.stored = is_stored.then(|| Stored {
+                fingerprint: copied.fingerprint,
+                is_changed: vec![false; copied.hashes.len()],
+            });
+        }
+    }
+
+    /// The files that were equal to the baseline when they were last read.
+    pub(super) fn prefetched(&self) -> Option<Prefetched> {
+        let baseline = self.baseline.clone()?;
+        let mut files = KnownFiles::default();
+        for copied in &self.copies {
+            if let Some((version, stored)) = copied.version.zip(copied.stored.as_ref())
+                && stored.fingerprint == copied.fingerprint
+            {
+                files.insert(copied.entry.path(), version, copied.fingerprint);
+            }
+        }
+        Some(Prefetched { baseline, files })
+    }
+
+    /// Ends the baseline, and returns the blocks that have not changed since.
+    pub(super) fn take_common(&mut self) -> Option<Common> {
+        let baseline = self.baseline.take()?;
+        let mut files = BTreeMap::new();
+        for copied in &mut self.copies {
+            let Some(Stored { is_changed, .. }) = copied.stored.take() else { continue };
+            let mut fingerprint = Fingerprint(0);
+            let mut is_common = vec![false; copied.hashes.len()];
+            for (index, (hash, is_changed)) in copied.hashes.iter().zip(is_changed).enumerate() {
+                if *hash != 0 && !is_changed {
+                    is_common[index] = true;
+                    fingerprint.add_hash(index as u64, *hash);
+                }
+            }
+            files.insert(
+                copied.entry.path().to_owned(),
+                CommonBlocks { is_common, fingerprint: fingerprint.0 },
+            );
+        }
+        Some(Common { baseline, files })
     }
 
     pub(super) fn fingerprints(&self) -> Fingerprints {
@@ -226,14 +335,27 @@ impl Update<'_> {
                     }
                 }
                 let fingerprint = Fingerprint::new(entry).0;
-                Copied { entry: entry.clone(), fingerprint, length: entry.length(), hashes: Vec::new() }
+                let length = entry.length();
+                Copied {
+                    entry: entry.clone(),
+                    fingerprint,
+                    length,
+                    hashes: Vec::new(),
+                    version: None,
+                    stored: None,
+                }
             }
         };
         if is_file(entry)
             && let Some(file) = file
+            && !(self.pass.reading != Reading::Everything && copied.has_version_of(entry, &file))
             && !self.pin(entry, &file)
             && !is_trusted
         {
+            if self.pass.reading != Reading::Everything {
+                copied.version = Version::take(entry, &file);
+            }
+            self.mirror.read_bytes += entry.length();
             copied.copy_blocks(&mut self.reader, entry, &file, &self.mirror.root, &mut || Ok(()))?;
         }
         if copied.entry != *entry {
@@ -260,6 +382,10 @@ impl Update<'_> {
 }
 
 impl Copied {
+    fn has_version_of(&self, entry: &Entry, file: &File) -> bool {
+        self.entry == *entry && self.version.is_some_and(|version| version.matches(file.metadata()))
+    }
+
     /// Makes the copy under `root` equal to `from`. If only a read fails, the hashes still describe the copy.
     fn copy_blocks(
         &mut self,
@@ -293,7 +419,14 @@ impl Copied {
             to.clear(next, &mut hashes[next..index])?;
             next = index + 1;
             let hash = fingerprint.add(number, block);
-            if std::mem::replace(&mut hashes[index], hash) == hash { Ok(()) } else { to.write(number, block) }
+            if std::mem::replace(&mut hashes[index], hash) == hash {
+                return Ok(());
+            }
+            if let Some(is_changed) = self.stored.as_mut().and_then(|stored| stored.is_changed.get_mut(index))
+            {
+                *is_changed = true;
+            }
+            to.write(number, block)
         });
         to.flush()?;
         read?;

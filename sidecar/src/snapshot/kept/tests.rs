@@ -1,5 +1,6 @@
 //! Tests of the kept copy. Those of `blocks` also run it on random trees.
 
+use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
@@ -100,14 +101,14 @@ async fn a_damaged_copy_enters_no_snapshot_and_is_replaced() {
     let packing = Packing { id: manifest("a", 1).id, base: None, staging: staging.clone() };
     pod.capture().await.unwrap();
     overwrite(&pod.kept.root.join("data"), 5000, b"damage");
-    let error = packing.pack_frozen(&pod.capture().await.unwrap()).unwrap_err();
+    let error = packing.pack_frozen(&pod.capture().await.unwrap(), &BTreeMap::new()).unwrap_err();
     assert!(error.to_string().contains("data is damaged"), "{error}");
 
     fs::set_permissions(&pod.file, Permissions::from_mode(0o440)).unwrap();
-    let blocks = packing.pack_frozen(&pod.capture().await.unwrap()).unwrap();
+    let blocks = packing.pack_frozen(&pod.capture().await.unwrap(), &BTreeMap::new()).unwrap();
     let target = TempDir::new().unwrap();
     let mut fetch = |part: &Part| Ok(PartReader::open(&staging, part)?);
-    restore(target.path(), &blocks, &staging, &mut fetch, &CancellationToken::new()).unwrap();
+    restore(target.path(), &blocks, &staging, None, &mut fetch, &CancellationToken::new()).unwrap();
     let [restored, original] = [target.path().join("data"), pod.file].map(|path| {
         let metadata = path.metadata().unwrap();
         (metadata.mode(), metadata.mtime(), fs::read(path).unwrap())

@@ -65,9 +65,14 @@ impl Fingerprint {
     /// Adds a block, and returns its hash, which is never 0.
     pub(crate) fn add(&mut self, number: u64, block: &[u8]) -> u64 {
         let hash = xxh3_64_with_secret(block, &*PROCESS_KEY).max(1);
+        self.add_hash(number, hash);
+        hash
+    }
+
+    /// Adds a block for which [`Self::add`] has returned `hash`.
+    pub(crate) fn add_hash(&mut self, number: u64, hash: u64) {
         let placed = (u128::from(number) << 64) | u128::from(hash);
         self.0 = self.0.wrapping_add(xxh3_128(&placed.to_le_bytes()));
-        hash
     }
 }
 
@@ -132,6 +137,14 @@ impl BlockReader {
             }
         }
         Ok(())
+    }
+
+    /// Reads one block of a file of `length` bytes. Returns `None` if it holds only zeros.
+    pub(crate) fn block(&mut self, file: &File, length: u64, number: u64) -> io::Result<Option<&[u8]>> {
+        background::checkpoint()?;
+        let block = &mut self.0[..block_length(length, number) as usize];
+        read_padded(file, block, number * BLOCK_BYTES)?;
+        Ok((*block != ZEROS[..block.len()]).then_some(&*block))
     }
 
     pub(crate) fn fingerprint(&mut self, entry: &Entry, file: Option<&File>) -> io::Result<u128> {

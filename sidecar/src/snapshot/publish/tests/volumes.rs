@@ -122,7 +122,7 @@ impl Class {
             vote: Vote(String::new()),
             skips: Default::default(),
             staging: snapshots.staging()?.create()?,
-            state: CapturedState::frozen(frozen.unwrap()),
+            state: CapturedState::frozen(frozen.unwrap(), None),
             export: Box::new(Replica::default()),
         };
         assert_eq!(Box::pin(snapshots.publish(Arc::new(capture), None)).await?, Published::Stored);
