@@ -3,6 +3,7 @@
 
 #[path = "../../../benches/large_state/application.rs"]
 pub(super) mod application;
+mod killed_handovers;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,8 @@
 //! Handovers and restarts of an application with a volume: what is fetched before the pause, and what is rewritten.
 
+mod prepared;
+mod sqlite_app;
+
 use std::fs;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
