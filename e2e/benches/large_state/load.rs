@@ -18,6 +18,8 @@ const CLIENTS: u64 = 12;
 const MIN_CYCLES: u32 = 2;
 /// Short cycles are repeated for this long.
 const MIN_TIME: Duration = Duration::from_secs(15);
+/// A rollout reads the state several times in each pod.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The delay after a failed write, and between those in a handover.
 const PACE: Duration = Duration::from_millis(50);
 
@@ -49,10 +51,6 @@ struct Cycles {
 }
 
 pub(crate) fn measure_cycles(engine: &Engine, workload: Workload, figures: &mut Figures) -> Result<()> {
-    // The first two snapshots are whole ones.
-    engine.take_snapshot()?;
-    engine.take_snapshot()?;
-    engine.wait_until_idle()?;
     let proxies = engine.proxies()?;
     let stop = &AtomicBool::new(false);
     let mut writes = Vec::new();
@@ -151,7 +149,10 @@ pub(crate) fn measure_handover(engine: &Engine, figures: &mut Figures) -> Result
     let began = Instant::now();
     engine.signal(Signal::HUP)?;
     while !session.output().contains("every copy runs revision 2") {
-        ensure!(began.elapsed() < TIMEOUT && !session.output().contains("did not "), "the rollout failed");
+        ensure!(
+            began.elapsed() < ROLLOUT_TIMEOUT && !session.output().contains("did not "),
+            "the rollout failed"
+        );
         let started = Instant::now();
         let id = client.send(&request)?.json()?;
         slowest = slowest.max(started.elapsed());

@@ -46,6 +46,9 @@ struct Arguments {
     /// and cgroup v1
     #[arg(long)]
     limited: bool,
+    /// Skip the snapshot cycles and the restart
+    #[arg(long)]
+    only_handover: bool,
     /// Keep the initial databases in this directory, and reuse them
     #[arg(long, value_name = "DIR")]
     templates: Option<PathBuf>,
@@ -79,7 +82,7 @@ fn main() -> Result<()> {
             let manifest = engine::manifest(arguments.every_commands, arguments.pin_sqlite);
             let mut limits = arguments.limited.then(Limits::default);
             let engine = Engine::start(&build.program, &template, &manifest, arguments.verbose)?;
-            measure(&engine, workload, limits.as_mut(), &mut figures)
+            measure(&engine, workload, arguments.only_handover, limits.as_mut(), &mut figures)
                 .with_context(|| engine.session.output())?;
             columns.push(figures);
         }
@@ -102,6 +105,7 @@ fn template(directory: &Path, mebibytes: u64) -> Result<PathBuf> {
 fn measure(
     engine: &Engine,
     workload: Workload,
+    only_handover: bool,
     mut limits: Option<&mut Limits>,
     figures: &mut Figures,
 ) -> Result<()> {
@@ -111,9 +115,15 @@ fn measure(
         limits.apply(engine)?;
     }
     peaks::during(engine, limits, figures, |figures| {
-        engine.without_comparisons(|| load::measure_cycles(engine, workload, figures))?;
-        engine.wait_until_idle()?;
-        restart::measure(engine, figures)?;
+        // The first two snapshots are whole ones.
+        engine.take_snapshot()?;
+        engine.take_snapshot()?;
+        if !only_handover {
+            engine.wait_until_idle()?;
+            engine.without_comparisons(|| load::measure_cycles(engine, workload, figures))?;
+            engine.wait_until_idle()?;
+            restart::measure(engine, figures)?;
+        }
         engine.wait_until_idle()?;
         load::measure_handover(engine, figures)
     })
