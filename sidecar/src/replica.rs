@@ -34,6 +34,7 @@ mod context;
 mod core;
 mod delivery;
 mod diagnosis;
+mod differences;
 mod dispute;
 mod halt;
 mod handle;

@@ -93,6 +93,11 @@ impl ResponseFingerprint {
         Self(u32::from(status) << 16 | u32::from(u16::from_be_bytes(body)))
     }
 
+    /// The fingerprint as the input of a hash.
+    pub fn to_be_bytes(self) -> [u8; 4] {
+        self.0.to_be_bytes()
+    }
+
     /// The response's status.
     pub fn status(self) -> u16 {
         (self.0 >> 16) as u16

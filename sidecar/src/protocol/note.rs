@@ -6,7 +6,7 @@
 //! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
 //! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`,
-//! a revision's `code`, and prepared handovers.
+//! a revision's `code`, prepared handovers, `agreement` and `unrecordedCalls`.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
@@ -44,6 +44,9 @@ pub(crate) struct Note {
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Content {
     History(HistoryRecord),
+    Agreement(Agreement),
+    /// In these commands, a serving application made a call that the log does not have.
+    UnrecordedCalls(Vec<Position>),
     /// Where every replica stops reading the response to the command at `position`. The first note wins.
     StreamStop {
         position: Position,
@@ -417,6 +420,20 @@ pub(crate) struct HistoryRecord {
     pub(crate) corrections: Vec<(Position, u16)>,
 }
 
+/// The agent has the digest that another one has recorded after `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Agreement {
+    pub(crate) first: Position,
+    pub(crate) last: Position,
+    /// The first four bytes of the digest at `last`.
+    pub(crate) digest: u32,
+    /// A hash of the responses to the recorded commands from `first` to `last`.
+    pub(crate) responses: u32,
+    /// See [`HistoryRecord::skips`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) skips: usize,
+}
+
 /// Where a streamed response is cut off. Snapshots store this with postcard, so the fields are a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StreamStop {
@@ -611,6 +628,17 @@ mod tests {
                 Content::Aborted { position: Position(4), status: 200, attempt: "x".into() },
                 r#""aborted":{"position":4,"status":200,"attempt":"x"}"#,
             ),
+            (
+                Content::Agreement(Agreement {
+                    first: Position(3),
+                    last: Position(9),
+                    digest: 7,
+                    responses: 8,
+                    skips: 0,
+                }),
+                r#""agreement":{"first":3,"last":9,"digest":7,"responses":8}"#,
+            ),
+            (Content::UnrecordedCalls(vec![Position(4)]), r#""unrecordedCalls":[4]"#),
             (Content::Behind {}, r#""behind":{}"#),
             (Content::SnapshotWanted {}, r#""snapshotWanted":{}"#),
             (

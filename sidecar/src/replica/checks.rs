@@ -33,6 +33,7 @@ pub(super) mod replay;
 mod server_header;
 pub(super) mod state;
 pub(super) mod state_checker;
+pub(super) mod tail;
 #[cfg(test)]
 mod tests;
 mod warnings;

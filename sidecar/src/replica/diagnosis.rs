@@ -116,6 +116,19 @@ pub(super) fn failed_in_replay(
     )
 }
 
+pub(super) fn response_differs(first: Position, last: Position) -> String {
+    let commands = if first == last {
+        format!("the command at position {first}")
+    } else {
+        format!("a command between positions {first} and {last}")
+    };
+    format!("the response to {commands} differs from the one on which two pods agreed")
+}
+
+pub(super) fn call_differs(position: Position, request: &str, call: &str) -> String {
+    format!("for the command at position {position} ({request}), {call}")
+}
+
 /// A command in a snapshot succeeded originally and failed now, or the reverse.
 pub(super) fn differed_in_restore(position: Position, command: &Command, status: u16) -> String {
     let original = if (200..300).contains(&status) { "failed" } else { "succeeded" };

@@ -11,31 +11,36 @@
 //! A vote could record the wrong status. Suppose that each replica gave a new order a different ID. A client's update
 //! of that order then succeeds in one replica, and gets 404 in the majority. What the client saw must count.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use decree_wire::comparison::{AnsweredCommand, ResponseFingerprint};
 use decree_wire::position::Position;
+use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::protocol::note::{Comparison, HistoryRecord};
+use crate::protocol::note::{Agreement, Comparison, HistoryRecord};
 use crate::protocol::pacing::{Activity, Report};
 use crate::protocol::vote::{CheckContext, Vote};
 
+pub(crate) mod agreements;
 mod early;
 mod limits;
 pub(crate) mod missing;
 pub(crate) mod recent;
+pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unsettled;
 
+use agreements::{Agreements, Span, response_hash};
 use early::EarlyStatuses;
 use limits::{MAX_COMMANDS, MAX_ITEMS};
 use missing::MissingWrites;
 use recent::RecentResponses;
+use schedule::{LAST_RESORT_DELAY, Schedule};
 use unsettled::UnsettledErrors;
 
 /// How long the agent that appended the last record collects statuses for the next one.
@@ -43,8 +48,6 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// How long any other agent waits, plus its jitter. Less if the class has no writer yet.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(1400);
 const FIRST_RECORD_DELAY: Duration = Duration::from_millis(400);
-/// The same for an agent that is behind, and may not have seen the record yet, or that is in a minority.
-pub(super) const LAST_RESORT_DELAY: Duration = Duration::from_secs(10);
 /// How long after a response to a client a shutdown waits for the record.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -103,17 +106,6 @@ pub(super) struct ReportedMismatch {
     pub(super) position: Position,
     /// It differs from a history record or a snapshot, so a later record or a rebuild can withdraw it.
     pub(super) in_log: bool,
-}
-
-/// What the writer knows besides the history.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Schedule {
-    /// Random and constant for each agent, so that they do not take over together.
-    pub(super) jitter: Duration,
-    /// The replica is behind the log's end.
-    pub(super) is_last_resort: bool,
-    pub(super) is_outvoted: bool,
-    pub(super) is_draining: bool,
 }
 
 /// The history as the replay check shares it with the task that appends its records.
@@ -190,6 +182,15 @@ pub(super) struct History {
     pub(super) refusals_from: Option<Position>,
     /// The commands for which it has.
     accepted_refusals: Vec<Position>,
+    /// The first command whose recorded 429 has become a success in the replay.
+    pub(super) first_lifted_limit: Option<Position>,
+    /// The first command at a protocol level with agreements.
+    pub(super) strict_from: Option<Position>,
+    /// The end of the furthest record that was read from the log.
+    observed: Option<Position>,
+    pub(super) agreements: Agreements,
+    /// The live commands in which the application has made a call without a record, until the log says so.
+    unrecorded_calls: BTreeSet<Position>,
     pub(super) missing: MissingWrites,
     pub(super) unsettled: UnsettledErrors,
 }
@@ -278,6 +279,8 @@ impl History {
         }
         self.vote_due = None;
         self.mismatch = None;
+        self.agreements = Agreements::default();
+        self.first_lifted_limit = None;
         self.missing = MissingWrites::default();
     }
 
@@ -309,10 +312,16 @@ impl History {
             let disputed = self.accepted_refusals.extract_if(.., |position| *position <= record.last);
             findings.extend(disputed.map(Finding::Withdrawn));
         }
+        if let Some(span) = self.new_span(record).filter(|_| record.skips == skips) {
+            self.agreements.push(span);
+        }
         if let Some(digest) = record.digest
             && record.skips == skips
         {
             self.compare_digest(record, digest, other);
+            if other.is_some() {
+                self.agreements.compare_digest(record.last, digest);
+            }
         }
         if record.first().is_some() {
             if self.commands.back().is_some_and(|newest| newest.is_live) {
@@ -321,6 +330,27 @@ impl History {
             self.cover(record);
         }
         findings
+    }
+
+    /// The commands that `record` adds to the earlier ones, if agreements can cover them.
+    fn new_span(&mut self, record: &HistoryRecord) -> Option<Span> {
+        let from = record.first()?.max(self.observed.map(Position::next).unwrap_or_default());
+        self.observed = self.observed.max(Some(record.last));
+        let start = self.index(from);
+        let commands = self.commands.range(start..self.index(record.last.next()).max(start));
+        let first = commands.clone().next().filter(|first| first.digest.is_some())?;
+        let last = commands.clone().next_back().filter(|last| last.position == record.last)?;
+        let hashes = commands.filter_map(|command| Some(response_hash(command.position, command.response?)));
+        (first.position >= self.strict_from?).then_some(Span {
+            first: first.position,
+            last: last.position,
+            digest: last.digest?,
+            responses: hashes.fold(0, u32::wrapping_add),
+            skips: record.skips,
+            is_whole: start > 0 || first.position == from,
+            is_replayed: !first.is_live,
+            was_served: first.is_live || record.digest == last.digest,
+        })
     }
 
     fn compare_status(&mut self, index: usize, recorded: u16) -> Option<Finding> {
@@ -344,6 +374,9 @@ impl History {
 
     /// A 5xx may have been one pod's passing failure, so only a 4xx counts.
     fn compare_refusal(&mut self, position: Position, recorded: u16, replayed: u16) -> Option<Finding> {
+        if recorded == StatusCode::TOO_MANY_REQUESTS.as_u16() {
+            self.first_lifted_limit.get_or_insert(position);
+        }
         let was_found = self.accepted_refusals.extract_if(.., |found| *found == position).count() > 0;
         let is_checked = self.refusals_from.is_some_and(|from| position >= from);
         if !is_checked || !(400..500).contains(&recorded) {
@@ -461,9 +494,43 @@ impl History {
         }
     }
 
-    /// Whether [`Self::due`] returns nothing until the history changes.
+    /// The agreement that this agent should append now.
+    pub(super) fn due_agreement(&self, schedule: Schedule) -> Option<Agreement> {
+        self.agreements.due(schedule, self.unrecorded.is_some())
+    }
+
+    /// Notes that the application has made a call without a record in a live command.
+    pub(super) fn add_unrecorded_call(&mut self, command: Position) {
+        if self.unrecorded_calls.len() < MAX_ITEMS && self.strict_from.is_some_and(|from| command >= from) {
+            self.unrecorded_calls.insert(command);
+        }
+    }
+
+    /// Those commands, unless the log has them.
+    pub(super) fn unrecorded_calls(&self) -> Vec<Position> {
+        self.unrecorded_calls.iter().copied().collect()
+    }
+
+    /// Notes that the log has these.
+    pub(super) fn remove_unrecorded_calls(&mut self, commands: &[Position]) {
+        for command in commands {
+            self.unrecorded_calls.remove(command);
+        }
+    }
+
+    /// Whether nothing is due until the history changes.
     pub(super) fn is_idle(&self) -> bool {
-        self.unrecorded.is_none() && self.vote_due.is_none() && !self.corrections_due && self.early.is_idle()
+        let is_recorded =
+            self.unrecorded.is_none() && self.early.is_idle() && self.unrecorded_calls.is_empty();
+        is_recorded
+            && self.vote_due.is_none()
+            && !self.corrections_due
+            && self.agreements.pending_since().is_none()
+    }
+
+    /// Whether a shutdown should wait, because the log lacks an agreement that this agent has just found.
+    pub(super) fn awaits_agreement(&self) -> bool {
+        self.agreements.pending_since().is_some_and(|since| since.elapsed() < FLUSH_TIMEOUT)
     }
 
     /// Whether a shutdown should wait, because the log lacks what this agent has just told a client.

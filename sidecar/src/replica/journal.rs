@@ -24,6 +24,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::core::identity::IdentityKey;
+use super::differences::{Differences, StoredDifferences};
 use super::dispute::doubts::{Doubts, StoredDoubts};
 use super::dispute::{Dispute, StoredDispute};
 use super::schema::{
@@ -70,6 +71,7 @@ const ATTEMPTS: &str = "attempts";
 const REPLAY_TARGET: &str = "remembered";
 const MISMATCH: &str = "differs";
 const CONTRADICTIONS: &str = "contradictions";
+const DIFFERENCES: &str = "differences";
 const DISPUTE: &str = "dispute";
 const DOUBTS: &str = "doubts";
 const PACING: &str = "pacing";
@@ -107,6 +109,8 @@ pub(crate) struct Journal {
 pub(super) trait FindingStore: Send + Sync + std::fmt::Debug {
     fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error>;
 
+    fn save_differences(&self, differences: &Differences) -> Result<(), Error>;
+
     /// Sets or clears the record of a replay that produced a different digest.
     fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error>;
 
@@ -129,6 +133,12 @@ fn put_subscriptions(batch: &mut Batch, ledger: &Ledger, unwritten: Position) ->
 impl FindingStore for Journal {
     fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error> {
         self.write(|batch| put(batch, CONTRADICTIONS, &contradictions))
+    }
+
+    fn save_differences(&self, differences: &Differences) -> Result<(), Error> {
+        let stored =
+            (*differences != Differences::default()).then(|| StoredDifferences::V1(differences.clone()));
+        self.write(|batch| put_or_remove(batch, DIFFERENCES, stored.as_ref()))
     }
 
     fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error> {
@@ -191,6 +201,7 @@ impl Journal {
                 RESTORING,
                 SURVIVOR,
                 CONTRADICTIONS,
+                DIFFERENCES,
                 DISPUTE,
                 DOUBTS,
                 PACING,

@@ -95,6 +95,7 @@ impl Replica {
 
         let mut checks =
             Checks::new(&context, wiring.state_checker, wiring.accepted_replay, &writers.findings);
+        checks.replay.reports_only = wiring.reports_only;
         let mut observers = Observers::new(
             features,
             context.snapshots.as_ref(),
@@ -121,7 +122,7 @@ impl Replica {
         let mut dispatcher = Dispatcher::new(&context, app.clone(), wiring.calls, report, recovered.attempts);
         dispatcher.set_batch_limits(batch_limits(&context.config));
         dispatcher.failures.resume(recovered.intent.as_ref(), max_attempts)?;
-        checks.replay.resume(recovered.contradictions, recovered.mismatch);
+        checks.replay.resume(recovered.contradictions, recovered.differences, recovered.mismatch);
         checks.peers.resume(recovered.dispute);
         checks.state.warnings.resume(recovered.doubts);
         checks.pacing.agreed = recovered.pacing;

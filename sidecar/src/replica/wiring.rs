@@ -30,4 +30,6 @@ pub struct Wiring {
     pub(crate) state_checker: Option<StateChecker>,
     /// The position up to which an administrator accepts differences from the history.
     pub(crate) accepted_replay: Option<watch::Receiver<Option<Position>>>,
+    /// Whether a replay's other responses and calls are only reported.
+    pub(crate) reports_only: Option<watch::Receiver<bool>>,
 }

@@ -8,11 +8,14 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use decree_wire::document::skips::Place;
 use decree_wire::position::{Incarnation, Position};
+use decree_wire::settings::DigestOf;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::support::client::request;
-use crate::wait::until;
+use crate::support::exports;
+use crate::support::member::static_group;
+use crate::wait::{until, until_some};
 use fixture::{Class, KEY};
 
 #[test]
@@ -101,10 +104,71 @@ fn a_call_is_repeated_with_its_key_after_the_caller_and_the_leader_or_all_agents
 }
 
 #[test]
-fn a_replay_with_another_request_is_reported_and_does_not_reach_the_upstream() {
+fn a_replay_with_another_request_halts_before_an_unfinished_command_until_the_edit_is_undone() {
     let mut class = Class::start(1);
-    let position = class.ask(0, "/random").header("decree-position").unwrap().to_owned();
-    // This one shows that the first is finished, although the log may not have either status yet.
+    let position = class.ask(0, "/random").position();
+    exports::until_noted(&class.members.all[0], "history", position);
+    class.model.is_holding.store(true, SeqCst);
+    request(class.members.all[0].api(), "POST", "/v1/commands", &[("prefer", "respond-async")], "/random");
+    until("the second call", || class.calls().len() == 2);
+    let restart_with = |class: &mut Class, prompt| {
+        class.members.kill();
+        class.prompt = prompt;
+        class.restart_app(0);
+        class.members.start();
+    };
+    restart_with(&mut class, "another version");
+    class.model.is_holding.store(false, SeqCst);
+    let message = until_some("the halt", || class.members.all[0].trouble("HistoryMismatch"));
+    assert!(message.contains(&format!("for the command at position {position} ")), "{message}");
+    assert_eq!((class.members.all[0].is_ready(), class.answers(0).len(), class.calls().len()), (false, 1, 2));
+
+    restart_with(&mut class, "");
+    class.members.until_ready();
+    let answers = class.answers(0);
+    assert!(answers.len() == 2 && answers.iter().all(|answer| answer.starts_with("200 ")), "{answers:?}");
+
+    // The same holds for the commands of a snapshot.
+    class.snapshot();
+    restart_with(&mut class, "another version");
+    let message = until_some("the halt", || class.members.all[0].trouble("HistoryMismatch"));
+    assert!(class.members.all[0].status()["snapshots"]["restored"].is_number());
+    class.members.extend("acceptReplay", message.rsplit('=').next().unwrap().parse().unwrap());
+    class.members.until_ready();
+}
+
+#[test]
+fn a_call_that_a_serving_member_also_lacked_does_not_halt_a_replay() {
+    let mut class = Class::new(3, 8, false);
+    for member in &class.members.all {
+        // Otherwise the differing response would halt the replay.
+        member.reconfigure(|document| {
+            static_group(document).settings.classes.get_mut("a").unwrap().digest = DigestOf::Status;
+        });
+    }
+    class.prompt = "another version";
+    class.restart_app(2);
+    let mut class = class.running();
+    let first = class.ask(0, "/without-prompt").position();
+    exports::until_noted(&class.members.all[0], "agreement", first);
+    class.until_equal();
+    // Without a hook, a differing call is recorded too, unless its command has finished elsewhere.
+    class.members.all[2].kill();
+    let position = class.ask(0, "/random").position();
+    exports::until_noted(&class.members.all[0], "history", position);
+    class.members.all[2].start();
+    until("the note", || exports::notes(&class.members.all[0], "unrecordedCalls") == [json!([position])]);
+
+    class.replace(2);
+    class.ask(2, "/without-prompt");
+    assert!(class.members.all[2].is_ready() && class.members.all[2].trouble("NotDeterministic").is_some());
+}
+
+#[test]
+fn a_replay_of_an_old_log_with_another_request_is_reported_and_does_not_reach_the_upstream() {
+    let mut class = Class::at_oldest_level(1);
+    let position = class.ask(0, "/random").position();
+    exports::until_noted(&class.members.all[0], "history", position);
     class.ask(0, "/without-prompt");
     class.prompt = "another version";
     class.restart_app(0);
@@ -113,6 +177,7 @@ fn a_replay_with_another_request_is_reported_and_does_not_reach_the_upstream() {
     });
     let named = |message: String| message.contains(&format!("command at position {position} "));
     until("the report", || class.members.all[0].trouble("NotDeterministic").is_some_and(named));
+    class.members.until_ready();
     assert_eq!(class.calls().len(), 2);
 }
 

@@ -3,6 +3,7 @@
 mod blocks;
 mod callers;
 mod checks;
+mod edits;
 mod enrich;
 mod faults;
 mod fixture;

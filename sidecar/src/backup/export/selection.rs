@@ -318,6 +318,11 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             }
             record.digest.is_some() || !record.statuses.is_empty() || !record.corrections.is_empty()
         }
+        Content::Agreement(agreement) => agreement.last <= last,
+        Content::UnrecordedCalls(commands) => {
+            commands.retain(|command| *command <= last);
+            !commands.is_empty()
+        }
         Content::Behind {}
         | Content::Ballot(_)
         | Content::KeepsUp(_)

@@ -9,7 +9,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use crate::log::StoredEntry;
+use crate::protocol::calls::span::CallSpan;
 use crate::replica::checks::check::Occasion;
+use crate::replica::checks::tail::Tail;
 use crate::replica::context::Context;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::Decided;
@@ -41,6 +43,8 @@ pub(crate) struct Driver<'a> {
     core: Core,
     running: Running,
     round: RoundProgress,
+    /// Read once the replay contradicts the history.
+    tail: Option<Tail>,
     reorderer: Option<Box<Reorderer>>,
     /// Every entry before this position has been appended to the core.
     read_to: Position,
@@ -64,6 +68,7 @@ impl<'a> Driver<'a> {
             reorderer,
             running: Running::new(stop),
             round: RoundProgress::default(),
+            tail: None,
             read_to: Position(0),
             next_head_check: Instant::now(),
             stop,
@@ -110,8 +115,18 @@ impl<'a> Driver<'a> {
                 return Err(Halt::Stopped);
             }
             self.pipeline.checkpointer.set_log_time(next.append_time());
+            let position = next.position();
+            let class = &next.settings.class;
+            let calls =
+                (next.is_delivered() && class.extensions.records_calls()).then(|| CallSpan::of_class(class));
             if next.settings.log.events.is_some() || next.settings.has_subscriptions() {
                 self.wait_for_queues().await?;
+            }
+            if let Some(span) = calls {
+                self.pipeline.checks.replay.check_calls()?;
+                if self.is_contradicted() {
+                    Box::pin(self.halt_before_open_calls(position, span)).await?;
+                }
             }
             if self.core.has_keys() {
                 Box::pin(self.identify_instance()).await?;
@@ -152,7 +167,8 @@ impl<'a> Driver<'a> {
 
     fn step(&mut self, step: fn(&mut Core, &Conditions<'_>), may_start: bool) {
         let has_keys = self.core.has_keys();
-        let overlap_from = if has_keys && may_start { self.overlap_from() } else { None };
+        let overlap_from =
+            if has_keys && may_start && !self.is_contradicted() { self.overlap_from() } else { None };
         let is_key_blocked = has_keys && self.is_any_key_blocked();
         let Context { config, state, .. } = self.context;
         let Pipeline { dispatcher, checkpointer, checks, .. } = &*self.pipeline;

@@ -11,7 +11,8 @@ use crate::log::follower::Follower;
 use crate::log::{self, Log};
 use crate::protocol::note::{Content, HistoryRecord, Note};
 use crate::replica::halt::POLL_INTERVAL;
-use crate::replica::history::{LAST_RESORT_DELAY, succeeded};
+use crate::replica::history::schedule::LAST_RESORT_DELAY;
+use crate::replica::history::succeeded;
 use crate::snapshot::error::Error;
 
 /// The time for a record and its correction.

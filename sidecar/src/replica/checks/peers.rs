@@ -159,7 +159,7 @@ impl Instance {
 }
 
 /// The agent, the position and the vote, if the entry has one for this class.
-fn vote_in(applied: &Applied) -> Option<(&str, Position, Vote)> {
+pub(super) fn vote_in(applied: &Applied) -> Option<(&str, Position, Vote)> {
     if let Body::Control(Control::Snapshot(SnapshotEntry { class, agent, step })) = applied.entry.body()
         && let Step::Digest { round, hash } = step
         && *class == applied.entry.role.class

@@ -14,13 +14,16 @@ use decree_wire::settings::DigestOf;
 use http::StatusCode;
 use tokio::sync::watch;
 
+use super::peers::vote_in;
 use crate::app::Outcome;
-use crate::protocol::note::{Content, HandoverNote, HistoryRecord, Note};
+use crate::protocol::note::{Agreement, Content, HandoverNote, HistoryRecord, Note};
 use crate::replica::config::Config;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::{ActiveSettings, Decided};
 use crate::replica::core::restore::CommandCheck;
 use crate::replica::diagnosis::{self, Restored};
+use crate::replica::differences::{Candidates, Difference, Differences, Kind, StoredResponse};
+use crate::replica::history::agreements::Verdict;
 use crate::replica::history::recent::RecentResponses;
 use crate::replica::history::{Finding, History, ReportedMismatch, SharedHistory, UNCHECKED, succeeded};
 use crate::replica::journal::{Error, FindingStore};
@@ -48,6 +51,14 @@ pub(crate) struct ReplayCheck {
     admission: Arc<dyn Admission>,
     /// Differences from the history are accepted up to this position.
     accepted: watch::Receiver<Option<Position>>,
+    /// Whether [`Differences`] are only reported.
+    pub(crate) reports_only: Option<watch::Receiver<bool>>,
+    differences: Differences,
+    candidates: Candidates,
+    /// The position and the digest of the restored snapshot.
+    restored_digest: Option<(Position, u32)>,
+    /// Otherwise only the sidecar has restarted, and the application gets its commands for the first time.
+    is_replaying: bool,
     /// The snapshot that the application was restored from, if it may lack commands because of `compact`.
     pub(crate) compacted_snapshot: Option<Candidate>,
     /// The position of that snapshot, if it has the application's files or what the application saved.
@@ -86,8 +97,13 @@ impl Observer for ReplayCheck {
         if let Some(note) = &applied.note {
             self.track_absence(position, &note.content);
         }
+        self.count_snapshot_vote(applied)?;
         let add = |status, request: &dyn Fn() -> String| {
-            self.history.write().push(position, status, applied.chain.prefix(), is_live, request);
+            let mut history = self.history.write();
+            if entry.settings.log.has(LogCapability::StrictReplays) {
+                history.strict_from.get_or_insert(position);
+            }
+            history.push(position, status, applied.chain.prefix(), is_live, request);
         };
         if let Some((delivery, outcome)) = applied.exchange() {
             self.last_delivered = Some(position);
@@ -115,6 +131,17 @@ impl Observer for ReplayCheck {
             self.restore_mismatch = None;
             *self.history.recent.lock() = RecentResponses::default();
             self.history.write().reset_digests();
+            self.forget_candidates();
+            self.change_differences(|differences| *differences = Differences::default())?;
+        } else if let Some(Note { agent, content: Content::Agreement(agreement), .. }) = &applied.note {
+            let skips = entry.settings.skips_up_to(&self.skips.borrow(), agreement.last);
+            self.compare_agreement(agreement, agent, skips)?;
+        } else if let Some(Note { content: Content::UnrecordedCalls(commands), .. }) = &applied.note {
+            self.history.write().remove_unrecorded_calls(commands);
+            self.candidates.add_reports(commands);
+            self.change_differences(|found| {
+                found.withdraw(Kind::Call, |command| commands.contains(&command))
+            })?;
         } else if let Some(Note { agent, content: Content::History(record), .. }) = &applied.note {
             let skips = entry.settings.skips_up_to(&self.skips.borrow(), record.last);
             // Without a command, later ones can get other responses.
@@ -123,6 +150,7 @@ impl Observer for ReplayCheck {
             self.history.write().refusals_from =
                 if checks_refusals { self.admission.applied_from() } else { None };
             self.compare(record, agent, skips)?;
+            self.check_calls()?;
         }
         Ok(())
     }
@@ -130,8 +158,15 @@ impl Observer for ReplayCheck {
     fn reset(&mut self, reset: Reset<'_>) {
         if let Some(current) = reset.current() {
             self.settings = Some(Arc::clone(&current.settings));
+            let checkpoint = &current.checkpoint;
+            self.is_replaying = !checkpoint.reached || checkpoint.rebuilding;
+            if let (Reset::Restored(_), Some(position)) = (reset, checkpoint.position()) {
+                self.restored_digest = Some((position, checkpoint.chain.prefix()));
+                self.history.write().agreements.restored = Some(position);
+            }
             return;
         }
+        self.is_replaying = true;
         self.start_head = None;
         self.forget_history();
     }
@@ -158,6 +193,11 @@ impl ReplayCheck {
             agent,
             admission,
             accepted,
+            reports_only: None,
+            differences: Differences::default(),
+            candidates: Candidates::default(),
+            restored_digest: None,
+            is_replaying: true,
             compacted_snapshot: None,
             saved_snapshot: None,
             contradictions: Vec::new(),
@@ -171,9 +211,15 @@ impl ReplayCheck {
     }
 
     /// Reports what the previous sidecar process found.
-    pub(crate) fn resume(&mut self, contradictions: Vec<Contradiction>, mismatch: Option<DigestMismatch>) {
+    pub(crate) fn resume(
+        &mut self,
+        contradictions: Vec<Contradiction>,
+        differences: Differences,
+        mismatch: Option<DigestMismatch>,
+    ) {
         self.contradictions = contradictions;
-        self.findings.update(|findings| findings.contradiction = self.contradiction());
+        self.differences = differences;
+        self.publish();
         if let Some(mismatch) = mismatch {
             self.report_mismatch(mismatch);
         }
@@ -261,6 +307,82 @@ impl ReplayCheck {
         self.save_contradictions()
     }
 
+    fn compare_agreement(&mut self, agreement: &Agreement, agent: &str, skips: usize) -> Result<(), Error> {
+        let Agreement { first, last, .. } = *agreement;
+        let verdict = self.history.write().agreements.observe(agreement, agent == self.agent, skips);
+        match verdict {
+            Some(Verdict::Confirmed) => {
+                // While agents with the original responses are running, they dispute this one.
+                let is_live = self.start_head.is_some_and(|head| first >= head);
+                let has_replaced_them = is_live && !self.findings.lock().is_disputed;
+                self.change_differences(|differences| {
+                    differences.withdraw(Kind::Response, |position| position <= last);
+                    differences.has_accepted_response &= !has_replaced_them;
+                })
+            }
+            Some(Verdict::Differs) if self.is_replaying => {
+                let what = diagnosis::response_differs(first, last);
+                self.add_differences([Difference { position: first, kind: Kind::Response, what }])
+            }
+            Some(Verdict::Differs) | None => Ok(()),
+        }
+    }
+
+    /// The votes on a snapshot follow it in the log, and show whether two agents agreed on its responses.
+    fn count_snapshot_vote(&mut self, applied: &Applied) -> Result<(), Error> {
+        if self.candidates.stored_response.is_some()
+            && let Some((agent, position, vote)) = vote_in(applied)
+            && vote.digest_prefix().is_some_and(|digest| self.restored_digest == Some((position, digest)))
+            && let Some(difference) = self.candidates.add_vote(agent)
+        {
+            self.add_differences([difference])?;
+        }
+        Ok(())
+    }
+
+    /// Takes the application's calls without a record. Those of a replay may be differences, and the log gets the others.
+    pub(crate) fn check_calls(&mut self) -> Result<(), Error> {
+        let calls = self.findings.lock().take_unrecorded_calls();
+        for (command, what) in calls {
+            if self.is_replaying && self.start_head.is_none_or(|head| command < head) {
+                self.candidates.add_call(command, what);
+            } else {
+                self.history.write().add_unrecorded_call(command);
+            }
+        }
+        let counted = self.candidates.take_calls(|command| self.history.read().agreements.covers(command));
+        if counted.is_empty() { Ok(()) } else { self.add_differences(counted) }
+    }
+
+    fn add_differences(&mut self, found: impl IntoIterator<Item = Difference>) -> Result<(), Error> {
+        let mut differences = self.differences.clone();
+        for difference in found {
+            differences.add(difference);
+        }
+        differences.accept(|position| self.tolerates(position));
+        self.change_differences(|current| *current = differences)
+    }
+
+    fn change_differences(&mut self, change: impl FnOnce(&mut Differences)) -> Result<(), Error> {
+        let before = self.differences.clone();
+        change(&mut self.differences);
+        if self.differences != before {
+            self.store.save_differences(&self.differences)?;
+            self.publish();
+        }
+        Ok(())
+    }
+
+    /// Whether a [`Difference`] at `position` leaves the agent ready.
+    fn tolerates(&self, position: Position) -> bool {
+        self.is_accepted(position)
+            || self.reports_only.as_ref().is_some_and(|reports_only| *reports_only.borrow())
+    }
+
+    fn first_difference(&self) -> Option<&Difference> {
+        self.differences.found.iter().find(|found| !self.tolerates(found.position))
+    }
+
     fn track_absence(&mut self, position: Position, note: &Content) {
         match note {
             Content::Handover(HandoverNote::Begin { request, .. }) if request.voters == 0 => {
@@ -278,7 +400,17 @@ impl ReplayCheck {
 
     /// Takes the first difference in a snapshot's commands as a contradiction.
     pub(crate) fn check_restored_commands(&mut self, check: CommandCheck) -> Result<(), Error> {
-        let CommandCheck { first_difference, first_tolerated, .. } = check;
+        let CommandCheck {
+            first_difference, first_tolerated, strict_commands, first_strict_difference, ..
+        } = check;
+        self.candidates.stored_commands = strict_commands;
+        self.candidates.stored_response = first_strict_difference.map(|position| {
+            let what = diagnosis::response_differs(position, position);
+            StoredResponse {
+                difference: Difference { position, kind: Kind::StoredResponse, what },
+                first_voter: None,
+            }
+        });
         // It is reported at the head, because an entry before that may reset the digests.
         self.restore_mismatch = first_tolerated;
         if first_difference.is_none() && self.reported_mismatch.is_none() {
@@ -309,8 +441,16 @@ impl ReplayCheck {
     /// Stores the contradictions, and keeps the agent from becoming ready while there is one.
     fn save_contradictions(&self) -> Result<(), Error> {
         self.store.save_contradictions(&self.contradictions)?;
-        self.findings.update(|findings| findings.contradiction = self.contradiction());
+        self.publish();
         Ok(())
+    }
+
+    fn publish(&self) {
+        let contradiction = self.contradiction();
+        self.findings.update(|findings| {
+            findings.contradiction = contradiction;
+            findings.has_accepted_difference = self.differences.has_accepted_response;
+        });
     }
 
     /// A clause that describes the first contradiction, accepted or not.
@@ -318,31 +458,38 @@ impl ReplayCheck {
         self.contradictions.first().map(|found| found.what.as_str())
     }
 
-    /// Describes the first contradiction that has not been accepted.
+    /// A clause that describes the first contradiction that has not been accepted, or else the first such difference.
+    pub(crate) fn first_unaccepted(&self) -> Option<&str> {
+        let failed = self.contradictions.iter().find(|found| !self.is_accepted(found.position));
+        failed.map(|found| found.what.as_str()).or_else(|| Some(&self.first_difference()?.what))
+    }
+
+    /// The report about that.
     pub(crate) fn contradiction(&self) -> Option<Trouble> {
-        let first = self.contradictions.iter().find(|found| !self.is_accepted(found.position))?;
+        let first = self.first_unaccepted()?;
         let positions = self.contradictions.iter().map(|found| found.position);
+        let positions = positions.chain(self.differences.found.iter().map(|found| found.position));
         // Up to the head, so that one action also covers the digests.
         let accept = positions.chain(self.start_head).max()?;
         if let Some(snapshot) = self.saved_snapshot
             && self.first_rate_limited().is_some()
         {
-            return Some(diagnosis::limiter_mismatch(&first.what, snapshot, &self.engine, accept));
+            return Some(diagnosis::limiter_mismatch(first, snapshot, &self.engine, accept));
         }
-        Some(diagnosis::history_mismatch(&first.what, self.restored(), &self.engine, accept))
+        Some(diagnosis::history_mismatch(first, self.restored(), &self.engine, accept))
     }
 
     /// The first contradiction, if a rate limiter whose counters a snapshot lacks would explain all of them.
     pub(crate) fn first_rate_limited(&self) -> Option<Position> {
         let is_explained = self.saved_snapshot.is_some()
             && self.contradictions.iter().all(|found| self.rate_limited.contains(&found.position));
-        if is_explained { self.rate_limited.first().copied() } else { None }
+        let lifted = || self.first_difference().and(self.history.read().first_lifted_limit);
+        if is_explained { self.rate_limited.first().copied().or_else(lifted) } else { None }
     }
 
     /// A clause that describes how the replay up to `last` differed from the history, or could not be compared with it,
     /// unless that is accepted.
     pub(crate) fn difference_up_to(&self, last: Position) -> Option<String> {
-        let failed = self.contradictions.iter().find(|found| !self.is_accepted(found.position));
         let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
         let differs = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
         // An acceptance also holds for a later attempt. The commands that have arrived since, for example from a
@@ -353,7 +500,7 @@ impl ReplayCheck {
         let is_suspect = self.findings.lock().suspicion.is_some() && !is_accepted(last);
         let unconfirmed = self.last_delivered.filter(|last| Some(*last) > self.history.read().confirmed());
         let unknown = unconfirmed.or(self.last_uncompared).filter(|position| !is_accepted(*position));
-        (failed.map(|found| found.what.clone()))
+        (self.first_unaccepted().map(str::to_owned))
             .or(differs.map(|position| format!("a response differs at or before position {position}")))
             .or(is_suspect.then(|| "a recorded call or a streamed response differs".into()))
             .or(unknown
@@ -371,10 +518,15 @@ impl ReplayCheck {
     /// must halt the replica.
     pub(crate) fn conclude(&mut self) -> Result<Option<Trouble>, Error> {
         self.compare_digests()?;
+        self.check_calls()?;
         let contradiction = self.contradiction();
         if contradiction.is_none() && !self.contradictions.is_empty() {
             self.contradictions.clear();
             self.save_contradictions()?;
+        }
+        if contradiction.is_none() {
+            // The agent stays ready even if the acceptance is removed.
+            self.change_differences(|differences| differences.accept(|_| true))?;
         }
         Ok(contradiction)
     }
@@ -414,6 +566,7 @@ impl ReplayCheck {
     pub(crate) fn forget_differences(&mut self) -> Result<(), Error> {
         self.forget_history();
         self.save_contradictions()?;
+        self.store.save_differences(&self.differences)?;
         self.forget_mismatch()
     }
 
@@ -428,7 +581,15 @@ impl ReplayCheck {
         self.absent_since = None;
         *self.history.write() = History::default();
         *self.history.recent.lock() = RecentResponses::default();
-        self.findings.update(|findings| findings.contradiction = None);
+        self.differences = Differences::default();
+        self.forget_candidates();
+        self.publish();
+    }
+
+    fn forget_candidates(&mut self) {
+        self.findings.lock().take_unrecorded_calls();
+        self.candidates = Candidates::default();
+        self.restored_digest = None;
     }
 
     fn withdraw_mismatch(&mut self) {

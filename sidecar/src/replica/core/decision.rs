@@ -188,7 +188,7 @@ impl Decided {
     }
 
     /// Whether the application receives the entry, unless it is skipped.
-    pub(super) fn is_delivered(&self) -> bool {
+    pub(crate) fn is_delivered(&self) -> bool {
         self.action == Action::Deliver
     }
 

@@ -94,6 +94,10 @@ pub(crate) struct CommandCheck {
     pub(crate) first_difference: Option<Contradiction>,
     /// The first difference that is only reported: another response, or a new failure under `digest: None`.
     pub(crate) first_tolerated: Option<Position>,
+    /// The commands whose responses and calls must be reproduced.
+    pub(crate) strict_commands: Option<RangeInclusive<Position>>,
+    /// The first of those with another response.
+    pub(crate) first_strict_difference: Option<Position>,
     /// Commands that succeeded now, and that an older snapshot does not mark as either. Its window may.
     pub(crate) unverified: Vec<Contradiction>,
 }
@@ -104,8 +108,16 @@ impl CommandCheck {
         // A reset of the digests has accepted every difference before it.
         let original =
             stored.response.as_ref().filter(|response| response.digest_generation == class.digest_generation);
+        let is_strict = stored.strict_generation == Some(class.digest_generation);
+        if is_strict {
+            let first = self.strict_commands.as_ref().map_or(stored.position, |commands| *commands.start());
+            self.strict_commands = Some(first..=stored.position);
+        }
         if original.is_some_and(|original| !reproduces(original, outcome)) {
             self.first_tolerated.get_or_insert(stored.position);
+            if is_strict {
+                self.first_strict_difference.get_or_insert(stored.position);
+            }
         }
         self.compare_status(stored, class, outcome.status);
     }
@@ -223,6 +235,20 @@ mod tests {
     fn a_response_from_before_a_reset_of_the_digests_is_not_compared() {
         let then = class("Outcome", &json!({}));
         assert!(!is_reported(&then, &ClassSettings { digest_generation: 1, ..then.clone() }, DECLINED));
+    }
+
+    #[test]
+    fn only_a_marked_command_of_the_current_generation_must_be_reproduced() {
+        let class = class("Outcome", &json!({}));
+        let response = original_response(ResponseFingerprint::new(201, [0; 2]), &Command::default(), &class);
+        for (strict_generation, expected) in [(None, None), (Some(1), None), (Some(0), Some(Position(0)))] {
+            let stored =
+                StoredCommand { response: Some(response.clone()), strict_generation, ..Default::default() };
+            let mut check = CommandCheck::default();
+            check.add(&stored, &class, &outcome(200));
+            assert_eq!(check.strict_commands, expected.map(|position| position..=position));
+            assert_eq!(check.first_strict_difference, expected);
+        }
     }
 
     #[test]

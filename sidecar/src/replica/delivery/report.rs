@@ -85,7 +85,10 @@ impl Reporter {
 
     pub(crate) fn call_not_recorded(&self, position: Position, request: &str, call: &str) {
         let suspicion = diagnosis::call_not_recorded(position, request, call);
-        self.findings.update(|findings| findings.suspect(suspicion));
+        self.findings.update(|findings| {
+            findings.suspect(suspicion);
+            findings.add_unrecorded_call(position, diagnosis::call_differs(position, request, call));
+        });
     }
 
     pub(crate) fn missed_call(&self, suspicion: Trouble) {

@@ -22,15 +22,21 @@ impl HistoryView<'_> {
         self.state.history.write().acknowledge(position);
     }
 
-    /// Whether the log still lacks the status of a command that this agent has just acknowledged.
+    /// Whether the log still lacks the status of a command that this agent has just acknowledged, or its agreement.
     pub(crate) fn awaits_history_record(&self) -> bool {
-        self.state.history.read().awaits_record()
+        let history = self.state.history.read();
+        history.awaits_record() || history.awaits_agreement()
     }
 
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
         let findings = &self.state.status.read().findings;
         findings.is_outvoted || findings.contradiction.is_some()
+    }
+
+    /// Whether an administrator has accepted responses in which the application differs from other agents.
+    pub(crate) fn has_accepted_difference(&self) -> bool {
+        self.state.status.read().findings.has_accepted_difference
     }
 
     /// Whether the application has failed a command that the log records as a success.

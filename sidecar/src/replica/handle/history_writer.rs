@@ -1,4 +1,4 @@
-//! Appends the history records, votes, pacing reports and ends of handlers that are due.
+//! Appends the history records, agreements, votes, pacing reports and ends of handlers that are due.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::Handle;
 use crate::log::Log;
 use crate::protocol::note::{Content, Note};
-use crate::replica::history::{LAST_RESORT_DELAY, Schedule};
+use crate::replica::history::schedule::{LAST_RESORT_DELAY, Schedule};
 use crate::replica::state::closing::CONFIRM_DELAY;
 use crate::util::ambient::random_id;
 
@@ -56,6 +56,8 @@ impl HistoryWriter<'_> {
             if !is_following {
                 continue;
             }
+            self.append_unrecorded_calls().await;
+            self.append_agreement(schedule).await;
             let due = state.history.read().due(schedule);
             self.close_calls(schedule, due.is_some()).await;
             let Some(mut record) = due else { continue };
@@ -68,6 +70,22 @@ impl HistoryWriter<'_> {
         }
     }
 
+    async fn append_unrecorded_calls(&self) {
+        let history = &self.replica.state().history;
+        let commands = history.read().unrecorded_calls();
+        if !commands.is_empty() && self.append(Content::UnrecordedCalls(commands.clone())).await {
+            history.write().remove_unrecorded_calls(&commands);
+        }
+    }
+
+    async fn append_agreement(&self, schedule: Schedule) {
+        let history = &self.replica.state().history;
+        let Some(agreement) = history.read().due_agreement(schedule) else { return };
+        if !self.replica.history().has_wrong_outcomes() && self.append(Content::Agreement(agreement)).await {
+            history.write().agreements.settle(agreement.last, true);
+        }
+    }
+
     fn has_calls_to_close(&self) -> bool {
         self.replica.state().worker.get().is_some_and(|worker| !worker.lingering.lock().closing.is_idle())
     }
@@ -76,7 +94,7 @@ impl HistoryWriter<'_> {
     async fn close_calls(&self, schedule: Schedule, precedes_record: bool) {
         let Some(worker) = self.replica.state().worker.get() else { return };
         // A wrong state can end a handler early, which must not cut off the calls of the others.
-        if schedule.is_outvoted || self.replica.state().history.read().missing.trouble().is_some() {
+        if self.replica.history().has_wrong_outcomes() || self.replica.history().lacks_write() {
             return;
         }
         let delay = if precedes_record {

@@ -1,5 +1,6 @@
 //! Tests of recording statuses and checking replays against them.
 
+use super::agreements::Verdict;
 use super::*;
 
 /// An instance that has responded with these statuses, from position 1 on. Its digest is `digest` throughout.
@@ -204,4 +205,82 @@ async fn a_server_error_is_unsettled_until_a_client_or_the_log_decides_it_or_it_
     assert_eq!(history.unsettled.first(true), Some(Position(4)), "a paused replica has not read its record");
     tokio::time::advance(Duration::from_secs(15)).await;
     assert_eq!(history.unsettled.first(false), None);
+}
+
+/// An instance at the level of agreements, whose responses have these bodies. Its digest is their sum.
+fn strict(bodies: &[u8], is_live: bool) -> History {
+    let mut history = History { strict_from: Some(Position(1)), ..History::default() };
+    let mut digest = 0;
+    for (position, body) in (1..).map(Position).zip(bodies) {
+        digest += u32::from(*body);
+        history.push(position, 200, digest, is_live, String::new);
+        history.set_response(position, Some(ResponseFingerprint::new(200, [0, *body])));
+    }
+    history
+}
+
+/// Lets `history` read another agent's record of each command.
+fn read_records(history: &mut History, bodies: &[u8]) {
+    let mut digest = 0;
+    for (last, body) in (1..).map(Position).zip(bodies) {
+        digest += u32::from(*body);
+        let record =
+            HistoryRecord { statuses: vec![(last, 200)], last, digest: Some(digest), ..Default::default() };
+        history.observe(&record, Some("writer"), 0);
+    }
+}
+
+/// What a live agent appends about `bodies`, if the log has an agreement up to `agreed`.
+fn agreement(bodies: &[u8], agreed: u64) -> Agreement {
+    let mut second = strict(bodies, true);
+    read_records(&mut second, bodies);
+    second.agreements.settle(Position(agreed), true);
+    let agreement = second.due_agreement(Schedule::default()).unwrap();
+    second.agreements.settle(agreement.last, true);
+    assert!(second.is_idle());
+    agreement
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_is_held_only_to_the_responses_within_an_agreement() {
+    let original = [1, 2, 3];
+    let verdict = |bodies: &[u8], is_live, skips| {
+        let mut replay = strict(bodies, is_live);
+        read_records(&mut replay, &original);
+        replay.agreements.observe(&agreement(&original, 1), false, skips)
+    };
+    assert_eq!(verdict(&original, false, 0), Some(Verdict::Confirmed));
+    assert_eq!(verdict(&[1, 9, 3], false, 0), Some(Verdict::Differs));
+    assert_eq!(verdict(&[9, 2, 3], false, 0), None, "only an earlier response differs");
+    assert_eq!(verdict(&[1, 9, 3], true, 0), None, "that is a dispute");
+    assert_eq!(verdict(&[1, 9, 3], false, 1), None, "a skip can change later responses");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agreement_that_begins_within_a_snapshot_is_compared_by_its_digest() {
+    let mut replay = strict(&[1, 9], false);
+    replay.commands.pop_front();
+    read_records(&mut replay, &[1, 2]);
+    assert_eq!(replay.agreements.observe(&agreement(&[1, 2], 0), false, 0), None);
+    replay.agreements.restored = Some(Position(1));
+    assert_eq!(replay.agreements.observe(&agreement(&[1, 2], 0), false, 0), Some(Verdict::Differs));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rival_agreement_does_not_contradict_one_with_the_replays_own_digest() {
+    let mut replay = strict(&[1], false);
+    read_records(&mut replay, &[1]);
+    assert_eq!(replay.agreements.observe(&agreement(&[1], 0), false, 0), Some(Verdict::Confirmed));
+    assert_eq!(replay.agreements.observe(&agreement(&[2], 0), false, 0), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn agents_do_not_agree_on_responses_that_only_their_replays_gave() {
+    let mut edited = strict(&[9], false);
+    read_records(&mut edited, &[1]);
+    assert_eq!(edited.due_agreement(Schedule::default()), None);
+    edited.push(Position(2), 200, 11, true, String::new);
+    read_records(&mut edited, &[1, 10]);
+    assert_eq!(edited.due_agreement(Schedule::default()).unwrap().first, Position(2));
+    assert_eq!(edited.due_agreement(Schedule { is_outvoted: true, ..Schedule::default() }), None);
 }

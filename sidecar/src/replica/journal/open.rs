@@ -14,9 +14,9 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DISPUTE, DOUBTS, ENDED, Error, Journal, MISMATCH, PACING,
-    REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS,
-    SURVIVOR, TOTALS, format, put,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DIFFERENCES, DISPUTE, DOUBTS, ENDED, Error, Journal,
+    MISMATCH, PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS,
+    SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::protocol::pacing::Pacing;
@@ -24,6 +24,7 @@ use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
+use crate::replica::differences::{Differences, StoredDifferences};
 use crate::replica::dispute::doubts::{Doubts, StoredDoubts};
 use crate::replica::dispute::{Dispute, StoredDispute};
 use crate::replica::schema::{
@@ -47,6 +48,7 @@ pub(crate) struct Recovered {
     pub(crate) replay_target: Option<ReplayTarget>,
     pub(crate) mismatch: Option<DigestMismatch>,
     pub(crate) contradictions: Vec<Contradiction>,
+    pub(crate) differences: Differences,
     pub(crate) dispute: Option<Dispute>,
     pub(crate) doubts: Doubts,
     pub(crate) pacing: Pacing,
@@ -139,6 +141,7 @@ impl Journal {
             replay_target: journal.row(REPLAY_TARGET)?,
             mismatch: journal.row(MISMATCH)?,
             contradictions: journal.row(CONTRADICTIONS)?.unwrap_or_default(),
+            differences: journal.row(DIFFERENCES)?.map(|StoredDifferences::V1(all)| all).unwrap_or_default(),
             dispute: journal.row(DISPUTE)?.map(|StoredDispute::V1(dispute)| dispute),
             doubts: journal.row(DOUBTS)?.map(|StoredDoubts::V1(doubts)| doubts).unwrap_or_default(),
             pacing: journal.row(PACING)?.unwrap_or_default(),

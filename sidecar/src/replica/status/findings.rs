@@ -2,11 +2,18 @@
 
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::Trouble;
+use decree_wire::position::Position;
+
+const MAX_UNRECORDED_CALLS: usize = 2048;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Findings {
     /// How the application contradicts the history. The replica counts as halted once it has reached its head.
     pub(crate) contradiction: Option<Trouble>,
+    /// An administrator has accepted responses that differ from those of other agents.
+    pub(crate) has_accepted_difference: bool,
+    /// The calls without a record that the replay check has yet to take, each with its command and a description.
+    unrecorded_calls: Vec<(Position, String)>,
     pub(crate) suspicion: Option<Trouble>,
     /// The suspicion concerns only the running application, and ends with its rebuild.
     is_suspicion_temporary: bool,
@@ -42,6 +49,16 @@ impl Findings {
         if std::mem::take(&mut self.is_suspicion_temporary) {
             self.suspicion = None;
         }
+    }
+
+    pub(crate) fn add_unrecorded_call(&mut self, command: Position, what: String) {
+        if self.unrecorded_calls.len() < MAX_UNRECORDED_CALLS {
+            self.unrecorded_calls.push((command, what));
+        }
+    }
+
+    pub(crate) fn take_unrecorded_calls(&mut self) -> Vec<(Position, String)> {
+        std::mem::take(&mut self.unrecorded_calls)
     }
 
     /// Adds a warning, unless there is one with the same reason.

@@ -27,6 +27,7 @@ pub(super) struct LiveChecks {
     files_under_load: watch::Sender<bool>,
     stream_limits: watch::Sender<StreamLimits>,
     accepted: watch::Sender<Option<Position>>,
+    reports_only: watch::Sender<bool>,
 }
 
 impl LiveChecks {
@@ -39,6 +40,9 @@ impl LiveChecks {
         let implied = of_files.as_ref().is_some_and(|check| implies_under_load(check.every_ms));
         self.files_under_load
             .send_replace(*document.file_checks_under_load.get(&class.name).unwrap_or(&implied));
+        // The purpose of a backtest is to find differences.
+        self.reports_only
+            .send_replace(document.backtest.is_some() || document.report_divergence.contains(&class.name));
         self.state_check.send_replace(of_files.or_else(|| class.state_check.clone()));
         self.stream_limits.send_replace(document.streams.get(&class.name).copied().unwrap_or_default());
         self.accepted.send_replace(document.accept_replay);
@@ -102,6 +106,7 @@ pub(super) fn wire(
         seeded_hook: Installed::find(&locations.run),
         state_checker: Some(StateChecker::new(app.clone(), checks.state_check.subscribe()).with_files(files)),
         accepted_replay: Some(checks.accepted.subscribe()),
+        reports_only: Some(checks.reports_only.subscribe()),
         ..event_wiring(&features.events, &features.subscriptions)
     };
     // A backtest takes no part in handovers, because its purpose is to apply the commands of another revision.

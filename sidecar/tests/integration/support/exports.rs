@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use decree_sidecar::backup::{self, AgentDirs, Point, Request};
+use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use http_body_util::{BodyExt, Full};
@@ -14,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use super::member::Member;
+use crate::wait::until;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -61,6 +63,27 @@ pub(crate) fn commands(export: &[u8]) -> Vec<(Position, String)> {
     inspected.unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(export)));
     commands.dedup_by_key(|(_, id)| id.clone());
     commands
+}
+
+/// The notes of this `kind` that the member's log has after its newest snapshot.
+pub(crate) fn notes(member: &Member, kind: &str) -> Vec<serde_json::Value> {
+    let mut notes = Vec::new();
+    // An export fails while a command may still make calls.
+    let _ = backup::inspect(&from_running(member, &Request::default()).1[..], |entry| {
+        if let Body::Control(Control::Barrier(barrier)) = &entry.body
+            && let Some((_, json)) = barrier.agent.split_once(' ')
+            && let Ok(note) = serde_json::from_str::<serde_json::Value>(json)
+        {
+            notes.extend(note.get(kind).cloned());
+        }
+    });
+    notes
+}
+
+/// Waits until a note of this `kind` reaches `position`.
+pub(crate) fn until_noted(member: &Member, kind: &str, position: u64) {
+    let reaches = |note: &serde_json::Value| note["last"].as_u64() >= Some(position);
+    until(&format!("the {kind} is in the log"), || notes(member, kind).iter().any(reaches));
 }
 
 pub(crate) fn ids(export: &[u8]) -> Vec<String> {

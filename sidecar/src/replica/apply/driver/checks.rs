@@ -6,9 +6,12 @@ use decree_wire::document::snapshots::Source;
 use decree_wire::position::Position;
 
 use super::Driver;
+use crate::protocol::calls::span::CallSpan;
 use crate::replica::checks::check::Occasion;
 use crate::replica::checks::recorded::{self, RecordedHash};
+use crate::replica::checks::tail::Tail;
 use crate::replica::checks::{check_state, worker};
+use crate::replica::diagnosis;
 use crate::replica::halt::{Halt, sleep_or_stop};
 use crate::replica::pipeline::Pipeline;
 use crate::replica::status::progress::ApplicationHealth;
@@ -138,13 +141,42 @@ impl Driver<'_> {
         Ok(checks.settle()?)
     }
 
-    /// Fails once a replay has reached its head with a contradiction, and rejects the snapshot that may have caused it.
+    /// Whether the replica will halt, unless a later entry withdraws what it has found.
+    pub(super) fn is_contradicted(&self) -> bool {
+        self.pipeline.checks.replay.first_unaccepted().is_some() && !self.context.admission.is_chosen()
+    }
+
+    /// Ends a contradicted replay before a `command` for which it could make new calls. See [`Tail`].
+    pub(super) async fn halt_before_open_calls(
+        &mut self,
+        command: Position,
+        span: CallSpan,
+    ) -> Result<(), Halt> {
+        if self.tail.is_none() {
+            let context = self.context;
+            let head = self.pipeline.checkpointer.start_head().unwrap_or_default();
+            let reading = Tail::read(&*context.log, &context.config.class, command..head);
+            let tail = self.stop.run_until_cancelled(reading).await.ok_or(Halt::Stopped)?;
+            self.tail = Some(tail.map_err(|error| Halt::Wait(diagnosis::unreachable(&error)))?);
+        }
+        if self.tail.as_ref().is_some_and(|tail| tail.stops_before(command, span)) {
+            self.conclude_replay().await?;
+        }
+        Ok(())
+    }
+
+    /// Fails once a replay has reached its head with a contradiction.
     pub(super) async fn check_replay(&mut self) -> Result<(), Halt> {
-        let check = &mut self.pipeline.checks.replay;
-        check.start_head = self.pipeline.checkpointer.start_head();
+        self.pipeline.checks.replay.start_head = self.pipeline.checkpointer.start_head();
         if !self.context.state.reached() || self.context.admission.is_chosen() {
             return Ok(());
         }
+        self.conclude_replay().await
+    }
+
+    /// Fails if the replay has a contradiction, and rejects the snapshot that may have caused it.
+    async fn conclude_replay(&mut self) -> Result<(), Halt> {
+        let check = &mut self.pipeline.checks.replay;
         let Some(trouble) = check.conclude()? else { return Ok(()) };
         if let Some(snapshot) = &check.compacted_snapshot
             && let Some(why) = check.first_contradiction()
