@@ -286,12 +286,17 @@ impl Agent {
             && self.phase() == Phase::Running
             && self.progress().is_some_and(|progress| progress.calls_for.is_none())
         {
-            troubles.clear();
+            troubles = Vec::from_iter(self.relay_failure());
         }
         if let Some(member) = self.member() {
             member.add_unready(&mut troubles);
         }
         troubles
+    }
+
+    fn relay_failure(&self) -> Option<Trouble> {
+        let failure = self.0.features.relay_failure.lock().clone()?;
+        self.0.features.handover.keeps_relaying().then_some(failure)
     }
 
     fn own_blockers(&self, inputs: ReadinessInputs<'_>) -> Vec<Trouble> {
@@ -319,6 +324,7 @@ impl Agent {
         // Any other reason to be unready is nearer to the cause.
         troubles.extend(stall.filter(|_| self.blockers().is_empty()));
         troubles.extend(self.withdrawn());
+        troubles.extend(self.relay_failure());
         troubles.extend(self.0.blocked_operations.troubles());
         troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());

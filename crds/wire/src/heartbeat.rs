@@ -354,6 +354,8 @@ pub mod reason {
     pub const HOOK_NOT_LOADED: &str = "HookNotLoaded";
     /// The agent has diverged, and leaves its requests to another.
     pub const WITHDRAWN: &str = "Withdrawn";
+    /// A retired agent cannot reach the proxy of an active one.
+    pub const CANNOT_RELAY: &str = "CannotRelay";
     /// A write was refused, because no rule matches it or no setting covers its credentials.
     pub const WRITES_REFUSED: &str = "WritesRefused";
     /// The application responded with 401 or 403 to a request whose credentials were not stored.

@@ -65,6 +65,8 @@ pub(crate) struct Features {
     pub(crate) traffic: Traffic,
     pub(crate) peer_lag: Mutex<PeerLag>,
     pub(crate) withdrawal: Mutex<Withdrawal>,
+    /// Why this retired agent cannot forward requests.
+    pub(crate) relay_failure: Mutex<Option<Trouble>>,
     pub(crate) live_responses: LiveResponses,
     config: ConfigUpdates,
 }
@@ -91,6 +93,7 @@ impl Features {
             traffic: Traffic::default(),
             peer_lag: Mutex::default(),
             withdrawal: Mutex::default(),
+            relay_failure: Mutex::default(),
             live_responses: LiveResponses::default(),
             config,
         }

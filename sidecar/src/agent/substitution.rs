@@ -24,6 +24,10 @@ impl Agent {
     }
 
     fn withdraws(&self) -> bool {
+        // The agents with the original responses outvote it until enough of them have been replaced.
+        if self.engine().is_some_and(|engine| engine.replica.history().has_accepted_difference()) {
+            return false;
+        }
         let Some(document) = self.document() else { return false };
         let class = document.class(self.pod().class.as_deref());
         class.is_some_and(|class| !document.report_divergence.contains(&class.name))
@@ -58,11 +62,19 @@ impl Agent {
         }
     }
 
-    /// Why this agent takes no requests although it could. It still counts as ready for handovers and evictions.
+    /// Whether this withdrawn agent stays in its Service, and forwards its requests.
+    ///
+    /// A resync and the release that carries it need a new pod. An `OrderedReady` StatefulSet creates none while an
+    /// earlier one is unready, and this one may have the state that the resync is to keep.
+    pub(crate) fn relays_until_resync(&self) -> bool {
+        self.features().handover.has_resync_request() && self.withdrawn().is_some()
+    }
+
+    /// Why this agent's application takes no requests although it could. It still counts as ready for handovers.
     pub(crate) fn withdrawn(&self) -> Option<Trouble> {
         (self.has_diverged() && self.has_substitute() && self.is_applying()).then(|| Trouble {
             reason: reason::WITHDRAWN.into(),
-            message: "This pod's results differ from another's, so it takes no requests while that one serves. Run \
+            message: "This pod's results differ from another's, so its application takes no requests while that one serves. Run \
                       `decree check` to see which pods differ."
                 .into(),
         })

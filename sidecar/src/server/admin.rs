@@ -77,7 +77,9 @@ struct Readiness {
 
 async fn readyz(State(agent): State<Agent>) -> Response {
     let mut reasons = agent.unready();
-    reasons.extend(agent.withdrawn());
+    if !agent.relays_until_resync() {
+        reasons.extend(agent.withdrawn());
+    }
     let ready = reasons.is_empty();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(Readiness { ready, reasons })).into_response()

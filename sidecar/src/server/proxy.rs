@@ -43,6 +43,7 @@ mod pool;
 mod reads;
 mod refusal;
 mod relay;
+pub(crate) mod relay_check;
 mod relayed;
 mod rules;
 mod streamed;
@@ -154,7 +155,9 @@ impl Proxy {
             return Err(Problem::from_trouble(&conflict));
         }
         // Open connections outlive the removal of the pod's endpoint.
-        if let Some(trouble) = self.agent.withdrawn() {
+        if let Some(trouble) = self.agent.withdrawn()
+            && (request.headers().contains_key(relayed::HEADER) || !self.agent.relays_until_resync())
+        {
             return Err(Problem::from_trouble(&trouble));
         }
         if let Some(header) = request.headers_mut().remove(relayed::HEADER) {

@@ -42,6 +42,9 @@ rows! {
     BacklogFull [CoveredBy("DecreeSubscriptionFailing")]
         "A subscription's backlog has reached `maxBacklog`, so writes get 429."
         "Fix the endpoint, end the pause, or raise `maxBacklog`.";
+    CannotRelay [SharedCondition]
+        "A retired pod cannot forward its requests to an active one, and is unready until it can."
+        "Allow port 7072 between the pods of the class.";
     CrdMissing [CheckOnly, CoveredBy("DecreeOperatorDown")]
         "Decree's custom resources are not installed."
         "Install the chart `decree-crds`.";

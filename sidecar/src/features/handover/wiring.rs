@@ -136,6 +136,11 @@ impl HandoverSlot {
         self.with_view(|view| relays(view) && view.role() == Role::Retired && !view.is_needed()) == Some(true)
     }
 
+    /// Whether the class has a request for a resync that has not taken effect.
+    pub(crate) fn has_resync_request(&self) -> bool {
+        self.with_view(|view| view.requested_resync().is_some()) == Some(true)
+    }
+
     pub(crate) fn is_active(&self) -> bool {
         self.with_view(|view| view.role() == Role::Active) == Some(true)
     }

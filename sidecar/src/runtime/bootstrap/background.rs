@@ -8,6 +8,7 @@ use crate::agent::{Agent, Engine};
 use crate::features::schedules::Scheduler;
 use crate::replica::HistoryWriter;
 use crate::runtime::lag::LagCheck;
+use crate::server::proxy::relay_check;
 
 /// Runs until dropped.
 pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
@@ -43,6 +44,7 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
         lag_check.run().boxed(),
         scheduler.run().boxed(),
         features.handover.run(replica, agent.shutdown().wait_for(Phase::Draining)).boxed(),
+        relay_check::run(agent).boxed(),
         sending.boxed(),
     ]);
     while tasks.next().await.is_some() {}

@@ -1,4 +1,4 @@
-//! Forwards the requests of a retired agent to the proxy of an active one.
+//! Forwards the requests of a retired agent, or of a withdrawn one that waits for a resync, to the proxy of an active one.
 //!
 //! A write always travels with an ID, so it can be sent to one agent after another. Once it may be in the log, the client
 //! gets its result or a 504, and never a refusal.
@@ -86,12 +86,13 @@ impl Relay {
         Self { agent, http1: pool::http1_builder().build(tcp), http2, failed: Mutex::default() }
     }
 
-    /// Whether the request must be forwarded. Each hop leads to a later activation, which rules out loops.
+    /// Whether the request must be forwarded. Each hop but the first leads to a later activation, which rules out loops.
     ///
     /// This becomes true before the replica refuses anything, so ask after the replica.
     pub(super) fn takes(&self, parts: &Parts) -> bool {
-        self.agent.features().handover.relays_to()
-            > parts.extensions.get::<Relayed>().map(|relayed| relayed.activation)
+        let forwarded_to = parts.extensions.get::<Relayed>().map(|relayed| relayed.activation);
+        self.agent.features().handover.relays_to() > forwarded_to
+            || forwarded_to.is_none() && self.agent.relays_until_resync()
     }
 
     /// Forwards a request that is not ordered. One with a long or streamed body gets a single attempt.
@@ -261,7 +262,7 @@ impl Outgoing {
 }
 
 fn no_active_agent(why: &str) -> Problem {
-    Problem::unavailable(format!("this agent's revision is retired, and {why}; try again"))
+    Problem::unavailable(format!("this agent is retired or withdrawn, and {why}; try again"))
 }
 
 #[cfg(test)]

@@ -343,6 +343,37 @@ fn after_an_undo_retired_agents_hold_writes_until_one_of_them_is_active() {
 }
 
 #[test]
+fn a_retired_agent_is_unready_only_while_it_cannot_reach_an_active_one() {
+    let mut stores = prepare(|_| {}).with_standby();
+    stores.write(3);
+    stores.want("new", 2);
+    stores.until_handed_over();
+    let port = stores.proxy(NEW).port();
+    let restart_at = |stores: &mut Stores, port| {
+        stores.members.all[NEW].kill();
+        stores.members.all[NEW].set_proxy_port(port);
+        stores.members.all[NEW].start();
+    };
+    let until_all = |stores: &Stores, is_ready: bool| {
+        until(&format!("the retired agents' readiness is {is_ready}"), || {
+            (0..NEW)
+                .all(|n| stores.is_ready(n) == is_ready && stores.has_trouble(n, "CannotRelay") != is_ready)
+        });
+    };
+    restart_at(&mut stores, 0);
+    until_all(&stores, false);
+    restart_at(&mut stores, port);
+    until_all(&stores, true);
+    stores.write(1);
+
+    restart_at(&mut stores, 0);
+    until_all(&stores, false);
+    // Without an active agent, they hold the requests.
+    stores.members.all[NEW].kill();
+    until_all(&stores, true);
+}
+
+#[test]
 fn the_last_agents_save_a_final_snapshot_so_that_the_next_revision_replays_nothing() {
     let mut stores = prepare(|_| {}).claimed();
     let health = stores.members.all[0].health();

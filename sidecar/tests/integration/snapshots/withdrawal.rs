@@ -71,6 +71,31 @@ fn in_a_tie_the_first_member_stays_and_then_the_next() {
 }
 
 #[test]
+fn withdrawn_members_are_ready_and_forward_their_requests_while_a_resync_waits_for_a_release() {
+    let mut stores = started(false);
+    diverge(&mut stores, &[1, 2]);
+    until_serving(&stores, &[0]);
+    let instance = stores.members.all[1].status()["instance"].take();
+    let resync = json!({"pod": "a-1", "uid": peer("a-1").uid, "instance": instance, "withRelease": true});
+    stores.members.extend("stateSharing", json!({"a": {"resync": resync}}));
+    until_serving(&stores, &[0, 1, 2]);
+    for n in [1, 2] {
+        let history = stores.expected.get_mut("history").unwrap();
+        history.push('x');
+        let history = history.clone();
+        assert_eq!(
+            stores.send(n, "POST", &format!("through-{n}"), "history", "x").body,
+            history.len().to_string()
+        );
+        assert_eq!(request(stores.members.all[n].proxy(), "GET", "/data/history", &[], "").body, history);
+        assert!(stores.has_trouble(n, "Withdrawn"));
+    }
+
+    stores.members.extend("stateSharing", json!({}));
+    until_serving(&stores, &[0]);
+}
+
+#[test]
 fn a_class_that_only_reports_keeps_its_outvoted_member() {
     let mut stores = started(true);
     diverge(&mut stores, &[1]);

@@ -393,6 +393,11 @@ impl Member {
         self.start();
     }
 
+    /// Changes the proxy's port that the next start uses. With 0, the member advertises a port that nothing listens on.
+    pub(crate) fn set_proxy_port(&mut self, port: u16) {
+        self.ports[2] = port;
+    }
+
     /// Changes the peer port that the next start uses.
     pub(crate) fn change_peer_port(&mut self) {
         self.ports[3] = free_port();
