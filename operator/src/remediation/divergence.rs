@@ -24,6 +24,7 @@ pub(crate) fn evictions(engine: &Engine, view: &View) -> BTreeMap<String, Cause>
     };
     let is_rebuilt = |agent: &AgentView| {
         agent.liveness == Liveness::Live
+            && !agent.has_history_mismatch()
             && engine.classes.iter().any(|class| class.name == agent.class && class.rebuilds_diverged)
             && has_sound_majority(&agent.class)
     };

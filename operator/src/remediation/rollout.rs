@@ -2,7 +2,8 @@
 //!
 //! An inactive agent holds none of its class's state. It therefore neither counts toward `maxUnavailable` nor waits for
 //! it: an undo must work while the active revision is unready. The same holds for an outdated agent at a poison command,
-//! because its whole class is unready until a pod with the fix starts.
+//! because its whole class is unready until a pod with the fix starts, and for one that is out of its Service because
+//! its results differ.
 //!
 //! An `OrderedReady` StatefulSet updates nothing while one of its pods is unready. Neither does a `Parallel` one in
 //! Kubernetes 1.35.0. Other versions do, so the operator first lets the controller of such a set have its turn.
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use decree_wire::heartbeat::reason;
+use decree_wire::resync::Resync;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
@@ -31,6 +33,10 @@ pub(crate) struct Rollouts<'a> {
     pub(crate) pods: &'a [Arc<Pod>],
     pub(crate) view: &'a View,
     pub(crate) workloads: &'a Workloads,
+    /// The request in the engine's annotation, even if it has taken effect.
+    pub(crate) resync: Option<&'a Resync>,
+    /// The classes whose releases are handovers.
+    pub(crate) handovers: &'a [&'a str],
 }
 
 /// The pod's agent, if it is known to be inactive now.
@@ -45,6 +51,16 @@ pub(crate) fn is_poisoned(agent: &AgentView) -> bool {
     has_halted && agent.liveness == Liveness::Live && agent.rollout().is_some()
 }
 
+/// Whether the agent is unready because its results differ from the history or from another agent's.
+pub(crate) fn has_other_results(agent: &AgentView) -> bool {
+    agent.liveness == Liveness::Live
+        && (agent.has_history_mismatch() || keeps_reporting(agent, reason::WITHDRAWN))
+}
+
+fn keeps_reporting(agent: &AgentView, reason: &str) -> bool {
+    agent.lasting.iter().any(|trouble| trouble.reason == reason)
+}
+
 impl<'a> Rollouts<'a> {
     /// Like [`evict::decide`]. It also evicts the agents that block the update of a StatefulSet.
     pub(crate) fn decide(
@@ -56,7 +72,7 @@ impl<'a> Rollouts<'a> {
     ) -> Decision {
         let has_cause = |pod: &Pod| pod.uid().is_some_and(|uid| causes.contains_key(&uid));
         let (exempt, others): (Vec<_>, Vec<_>) = self.pods.iter().cloned().partition(|pod| {
-            inactive_agent(self.view, pod).is_some() || self.awaits_fix(pod) && !has_cause(pod)
+            inactive_agent(self.view, pod).is_some() || self.obstruction(pod).is_some() && !has_cause(pod)
         });
         let mut decision = evict::decide(engine, &others, &causes, history, now);
         if exempt.is_empty() {
@@ -74,7 +90,9 @@ impl<'a> Rollouts<'a> {
             }
             let requested = causes.remove(&uid);
             let is_futile = requested.is_none() && stateful.keeps_template();
-            let Some(cause) = requested.or_else(|| self.blocked_update(pod, &stateful)) else { continue };
+            let Some(cause) = requested.or_else(|| self.blocked_update(pod, &stateful)) else {
+                continue;
+            };
             let hindrance =
                 if is_futile { Some(FUTILE.to_owned()) } else { self.awaited_predecessor(pod, &stateful) };
             if hindrance.is_some() {
@@ -92,12 +110,51 @@ impl<'a> Rollouts<'a> {
         decision
     }
 
-    /// Whether the pod has halted at a poison command, and its StatefulSet has a newer template.
-    fn awaits_fix(self, pod: &Pod) -> bool {
-        let agent = pod.uid().and_then(|uid| self.view.agents.get(&uid));
-        agent.is_some_and(is_poisoned)
-            && !pods::is_terminating(pod)
-            && self.workloads.stateful_pod(pod).is_some_and(|stateful| stateful.is_outdated())
+    /// Why an active pod will not become ready, if its StatefulSet has a newer template and the class can do without it.
+    fn obstruction(self, pod: &Pod) -> Option<&'static str> {
+        let uid = pod.metadata.uid.as_ref()?;
+        let agent = self.view.agents.get(uid)?;
+        if pods::is_terminating(pod) || !self.workloads.stateful_pod(pod)?.is_outdated() {
+            return None;
+        }
+        if is_poisoned(agent) {
+            return Some("it has halted at a poison command");
+        }
+        if !has_other_results(agent) || pods::is_ready(pod) {
+            return None;
+        }
+        let resync = self.pending_resync(&agent.class);
+        if agent.has_history_mismatch() {
+            return resync
+                .is_none_or(|resync| resync.uid != *uid)
+                .then_some("its replay differs from the history");
+        }
+        // During a resync, a withdrawn pod becomes ready by itself. In a tie, a handover needs one, and may take this state.
+        let hands_over = self.handovers.contains(&agent.class.as_str());
+        (resync.is_none() && (!hands_over || self.has_sound_agent(&agent.class)))
+            .then_some("it is withdrawn because its results differ")
+    }
+
+    fn pending_resync(self, class: &str) -> Option<&'a Resync> {
+        let request = self.resync?;
+        let chosen = self.view.agents.get(&request.uid)?;
+        let activation = chosen.rollout().map_or(0, |report| report.active.number);
+        (chosen.class == class && activation == request.activation).then_some(request)
+    }
+
+    /// Whether an agent of the class serves, and is in no dispute.
+    fn has_sound_agent(self, class: &str) -> bool {
+        let live = self
+            .view
+            .agents
+            .values()
+            .filter(|agent| agent.class == class && agent.liveness == Liveness::Live);
+        live.filter_map(|agent| agent.heartbeat.as_ref()).any(|heartbeat| {
+            let mut reasons = heartbeat.troubles.iter().map(|trouble| trouble.reason.as_str());
+            heartbeat.ready
+                && heartbeat.is_active()
+                && !reasons.any(|found| [reason::DISPUTED, reason::WITHDRAWN].contains(&found))
+        })
     }
 
     fn blocked_update(self, pod: &Pod, stateful: &StatefulPod<'_>) -> Option<Cause> {
@@ -111,7 +168,7 @@ impl<'a> Rollouts<'a> {
                 let stays_inactive = *report.active.revision.as_ref()? != report.revision;
                 stays_inactive.then_some("its revision is not active")?
             }
-            None => "it has halted at a poison command",
+            None => self.obstruction(pod)?,
         };
         (stateful.is_outdated() && !pods::is_ready(pod)).then(|| Cause {
             why: format!("{state}, and its StatefulSet updates no pod while it is unready"),
@@ -153,6 +210,7 @@ impl<'a> Rollouts<'a> {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::heartbeat::{State, Trouble};
     use decree_wire::position::Position;
     use serde_json::json;
 
@@ -176,7 +234,7 @@ mod tests {
         }));
         let cause = Cause { why: String::new(), bare: false, doubt: None, lag: None };
         let causes = requests.iter().map(|at| (uid(*at), cause.clone())).collect();
-        let rollouts = Rollouts { pods: &pods, view: &view, workloads };
+        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: None, handovers: &[] };
         rollouts.decide(&example(), causes, &EvictionHistory::default(), Instant::now())
     }
 
@@ -251,7 +309,7 @@ mod tests {
             heartbeat.poisoned = (*revision == "v1").then_some(Position(7));
             heartbeat
         }));
-        let rollouts = Rollouts { pods: &pods, view: &view, workloads };
+        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: None, handovers: &[] };
         let decision =
             rollouts.decide(&example(), BTreeMap::new(), &EvictionHistory::default(), Instant::now());
         decision.next.map(|next| next.pod).unwrap_or_default()
@@ -270,6 +328,63 @@ mod tests {
         let in_order = stateful_set("v2", partitioned(0));
         assert_eq!(next_at_poison(&in_order, &halted), "opa-0");
         assert_eq!(next_at_poison(&in_order, &["v2", "v1", "v1"]), "");
+    }
+
+    /// The next eviction from a class with handovers whose pods of `v1` report these reasons. The last may be missing.
+    fn next_with(workloads: &Workloads, reasons: &[&str], chosen: Option<(usize, u32)>) -> String {
+        let is_ready = |found: &str| ![reason::WITHDRAWN, reason::HISTORY_MISMATCH].contains(&found);
+        let numbered = || reasons.iter().enumerate();
+        let pods: Vec<_> = numbered()
+            .map(|(ordinal, found)| Arc::new(stateful_pod(ordinal, "v1", is_ready(found))))
+            .collect();
+        let view = example_view(numbered().map(|(ordinal, found)| {
+            let report =
+                json!({"revision": "v1", "role": "Active", "active": {"revision": "v1", "number": 1}});
+            let mut heartbeat = example_with_rollout(&format!("uid-opa-{ordinal}"), report);
+            heartbeat.troubles = vec![Trouble { reason: (*found).into(), message: String::new() }];
+            if *found == reason::HISTORY_MISMATCH {
+                heartbeat.state = State::Halted;
+                heartbeat.ready = false;
+            }
+            heartbeat
+        }));
+        let resync = chosen.map(|(ordinal, activation)| Resync {
+            uid: format!("uid-opa-{ordinal}"),
+            activation,
+            ..Resync::default()
+        });
+        let rollouts =
+            Rollouts { pods: &pods, view: &view, workloads, resync: resync.as_ref(), handovers: &["opa"] };
+        let decision =
+            rollouts.decide(&example(), BTreeMap::new(), &EvictionHistory::default(), Instant::now());
+        decision.next.map(|next| next.pod).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_withdrawn_pod_makes_room_for_a_release_unless_a_resync_may_need_its_state() {
+        let released = stateful_set("v2", partitioned(0));
+        let outvoted = ["", reason::WITHDRAWN, ""];
+        assert_eq!(next_with(&released, &outvoted, None), "opa-1");
+        assert_eq!(next_with(&released, &outvoted[..2], None), "opa-1", "the last pod was just deleted");
+        assert_eq!(next_with(&with_available(stateful_set("v2", parallel()), 2), &outvoted, None), "opa-1");
+        assert_eq!(
+            next_with(&stateful_set("v1", partitioned(0)), &outvoted, None),
+            "",
+            "there is no release"
+        );
+        assert_eq!(next_with(&released, &outvoted, Some((1, 1))), "");
+        assert_eq!(next_with(&released, &outvoted, Some((1, 0))), "opa-1", "that resync is over");
+        assert_eq!(next_with(&released, &[reason::DISPUTED, reason::WITHDRAWN], None), "", "a tie");
+    }
+
+    #[test]
+    fn a_pod_whose_replay_differs_is_evicted_only_for_another_template() {
+        let halted = ["", "", reason::HISTORY_MISMATCH];
+        assert_eq!(next_with(&stateful_set("v1", partitioned(0)), &halted, None), "");
+        let undone = stateful_set("v0", partitioned(0));
+        assert_eq!(next_with(&undone, &halted, None), "opa-2");
+        assert_eq!(next_with(&undone, &halted, Some((0, 1))), "opa-2");
+        assert_eq!(next_with(&undone, &halted, Some((2, 1))), "", "a resync keeps its state");
     }
 
     #[test]

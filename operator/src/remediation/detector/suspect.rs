@@ -91,6 +91,11 @@ impl AgentView {
         Some(heartbeat.troubles.iter().find(|trouble| trouble.reason != reason::PROCESSOR))
     }
 
+    /// Whether the agent has halted because its replay differs from the history. So would its replacement.
+    pub(crate) fn has_history_mismatch(&self) -> bool {
+        self.halted().flatten().is_some_and(|trouble| trouble.reason == reason::HISTORY_MISMATCH)
+    }
+
     pub(crate) fn rollout(&self) -> Option<&RolloutReport> {
         self.heartbeat.as_ref()?.rollout.as_deref()
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use decree_wire::comparison::{Comparison, ResponseFingerprint, Responses, StateHash};
-use decree_wire::heartbeat::{Digest, Heartbeat, Trouble};
+use decree_wire::heartbeat::{Digest, Heartbeat, State, Trouble};
 use decree_wire::position::{Incarnation, Position};
 
 use super::*;
@@ -100,6 +100,14 @@ fn states_are_compared_for_the_same_path_and_only_a_minority_is_rebuilt() {
     assert!(class.evicted(true).is_empty(), "all differ");
     class.state("c", "/state", "x");
     assert_eq!((class.evicted(true), class.evicted(false)), (vec!["b".to_owned()], vec![]));
+    class.record_heartbeat("b", |heartbeat| {
+        heartbeat.state = State::Halted;
+        heartbeat.troubles =
+            vec![Trouble { reason: reason::HISTORY_MISMATCH.into(), message: String::new() }];
+    });
+    assert!(class.evicted(true).is_empty(), "its replacement would halt too");
+    class.state("b", "/state", "y");
+    assert_eq!(class.evicted(true), ["b"]);
     let changed = Trouble { reason: reason::STATE_CHANGED.into(), message: String::new() };
     class.record_heartbeat("c", |heartbeat| heartbeat.troubles = vec![changed]);
     assert!(class.evicted(true).is_empty(), "the majority has lost state");

@@ -16,7 +16,7 @@ use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
 use crate::model::sidecar_config::options;
 use crate::model::spec::{Class, Engine};
-use crate::remediation::rollout::is_poisoned;
+use crate::remediation::rollout::{has_other_results, is_poisoned};
 
 mod forwarder;
 
@@ -43,17 +43,25 @@ pub(crate) fn pods_of<'a>(
     injected.filter(|pod| pods::class(pod, engine).is_some_and(&is_selected)).collect()
 }
 
-/// The pods whose workloads this round needs: those that hand over, and those of a class with a pod that waits.
+/// The pods whose workloads this round needs: those that hand over, and those of a class with a pod that waits or differs.
 pub(crate) fn workload_pods<'a>(engine: &Engine, fetched: &'a Fetched) -> Vec<&'a Pod> {
     pods_of(engine, fetched, |class| {
         fetched.object.spec.agents.iter().any(|agent| agent.class == class.name && agent.hands_over())
-            || fetched.view.agents.values().any(|agent| agent.class == class.name && !agent.is_active())
+            || fetched
+                .view
+                .agents
+                .values()
+                .any(|agent| agent.class == class.name && (!agent.is_active() || has_other_results(agent)))
     })
 }
 
 /// When to read the workloads again. The undo or fix of a stuck rollout may change no pod, and then triggers no reconcile.
 pub(crate) fn recheck(fetched: &Fetched, plan: Option<&RolloutPlan>) -> Option<Duration> {
-    let is_stuck = fetched.view.agents.values().any(|agent| !agent.is_active() || is_poisoned(agent));
+    let is_stuck = fetched
+        .view
+        .agents
+        .values()
+        .any(|agent| !agent.is_active() || is_poisoned(agent) || has_other_results(agent));
     (is_stuck || plan.is_some_and(|plan| plan.awaits_level)).then_some(RECHECK_INTERVAL)
 }
 
