@@ -39,13 +39,16 @@ pub(crate) struct Container {
     pub(crate) running: Option<Instance>,
     /// The state check responds with 500 until then.
     pub(crate) check_outage_end: Duration,
+    /// Changes the rules of every instance, as an edited Secret or a mutable tag does.
+    pub(crate) edit: u64,
     starts: u32,
 }
 
 impl Container {
     pub(crate) fn start(&mut self, secret: u64) {
         self.starts += 1;
-        self.running = Some(Instance { number: self.starts, secret, ..Instance::default() });
+        self.running =
+            Some(Instance { number: self.starts, secret, drift: self.edit, ..Instance::default() });
     }
 
     fn number(&self) -> Option<u32> {

@@ -71,6 +71,7 @@ mod damage;
 mod differing_calls;
 mod disputes;
 mod divergence;
+mod edits;
 mod endpoint;
 mod event_requests;
 mod events;

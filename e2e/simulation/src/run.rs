@@ -22,7 +22,7 @@ use crate::voters::{self, Voters};
 use crate::workload::Workload;
 use crate::world::{Report, World};
 use crate::{
-    divergence, event_requests, failed_writes, handover_crashes, invariants, log, long_turns, resyncs,
+    divergence, edits, event_requests, failed_writes, handover_crashes, invariants, log, long_turns, resyncs,
     sharing, sharing_crashes, subscriptions,
 };
 
@@ -118,6 +118,7 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         invariants::check_acknowledged(pod);
     }
     run.verdict()?;
+    run.edit_and_undo(RECOVERY_TIMEOUT * factor).await?;
 
     let mut world = run.cluster.world.lock();
     world.count("seeds passed");
@@ -265,10 +266,7 @@ impl Run {
             if number.is_multiple_of(2) {
                 self.cluster.world.lock().long_turns.slow.push(position);
             }
-            let next = simulation::now() + long_turns::INTERVAL;
-            while simulation::now() < next {
-                self.tick().await?;
-            }
+            self.wait(long_turns::INTERVAL).await?;
         }
         self.converge(RECOVERY_TIMEOUT).await?;
         long_turns::finish(&mut self.cluster.world.lock());
@@ -283,6 +281,33 @@ impl Run {
             self.serve(clients, 1).await?;
         }
         self.converge(RECOVERY_TIMEOUT).await
+    }
+
+    /// Restarts one pod or a whole class with other code under the same revision, and then with the original again.
+    async fn edit_and_undo(&mut self, timeout: Duration) -> Result<(), String> {
+        let Some(class) = edits::choose_class(&self.cluster) else { return Ok(()) };
+        let commands = edits::append_commands(&mut self.cluster.world.lock());
+        self.converge(timeout).await?;
+        self.wait(edits::AGREEMENT_TIME).await?;
+        self.converge(timeout).await?;
+        self.is_unattended = true;
+        edits::edit(&mut self.cluster, class);
+        let end = simulation::now() + edits::REPLAY_TIME;
+        while simulation::now() < end {
+            self.tick().await?;
+            edits::check(&self.cluster, &commands);
+        }
+        edits::undo(&mut self.cluster);
+        self.is_unattended = false;
+        self.converge(timeout).await
+    }
+
+    async fn wait(&mut self, time: Duration) -> Result<(), String> {
+        let end = simulation::now() + time;
+        while simulation::now() < end {
+            self.tick().await?;
+        }
+        Ok(())
     }
 
     async fn serve(&mut self, clients: &mut Clients, ticks: u32) -> Result<(), String> {

@@ -291,6 +291,7 @@ fn check_first_seeds(seeds: u64) {
         "silent losses of state",
         "disputes",
         "disputed pods left alone",
+        "edits that halt a replay",
         "restarts of a disputed pod's sidecar",
         "remedies by deleting a diverged pod",
         "classes that take snapshots again after a divergence",

@@ -67,8 +67,8 @@ impl Administrator {
         }
     }
 
-    /// `HistoryMismatch` advises accepting the difference, if only a wrong snapshot is left. If the application has lost
-    /// its state during the restore, the pod is deleted instead.
+    /// `HistoryMismatch` advises accepting the difference, if only a wrong snapshot is left, or if the calls differ among
+    /// pods. If the application has lost its state during the replay, the pod is deleted instead.
     fn remedy_failed_check(&mut self, cluster: &mut Cluster, class: ClassId) {
         let active = cluster.world.lock().models[class].active();
         let is_halted = |pod: &Pod| {
@@ -80,12 +80,17 @@ impl Administrator {
         else {
             return;
         };
-        if cluster.world.lock().damage[class].has_adopted_defect()
-            && cluster.document.accept_replay < Some(position)
-        {
-            self.record(cluster, "remedies by accepting a wrong snapshot", Position(0));
-            cluster.accept_replay(position);
+        if cluster.document.accept_replay >= Some(position) {
+            return;
         }
+        if cluster.world.lock().damage[class].has_adopted_defect() {
+            self.record(cluster, "remedies by accepting a wrong snapshot", Position(0));
+        } else if cluster.world.lock().scenario.has_differing_calls {
+            self.record(cluster, "remedies by accepting calls that differ among pods", Position(0));
+        } else {
+            return;
+        }
+        cluster.accept_replay(position);
     }
 
     /// `SnapshotDamaged` advises checking the storage. A class without another snapshot needs the bucket's backup.
