@@ -233,7 +233,9 @@ impl Sidecar {
                 (!is_held).then_some(position)
             };
             let is_behind = || replica.pace().is_behind() && !handover.is_open();
-            Box::pin(snapshots.run(position, is_behind, || replica.history().is_disputed())).await;
+            let is_disputed = || replica.history().is_disputed();
+            let overlapping_since = || replica.pace().overlapping_since();
+            Box::pin(snapshots.run(position, is_behind, is_disputed, overlapping_since)).await;
             "the snapshot task ended".into()
         })
     }

@@ -19,6 +19,7 @@ use super::error::{Error, blocking};
 use super::publish::Published;
 use super::settings::{Postponement, Settings};
 use crate::log::NewEntry;
+use crate::protocol::long_commands;
 use crate::protocol::note::{Content, Note};
 use crate::protocol::rounds::{LEASE, Unconfirmed, Usage};
 use crate::protocol::vote::Vote;
@@ -57,11 +58,13 @@ pub(super) async fn wait_for_events(capture: &Capture) -> Result<(), Error> {
 impl Snapshots {
     /// Runs until dropped. `position` returns the replica's position while it is fit to provide a snapshot.
     /// `is_behind` tells whether it is too far behind to vote in time, and `is_disputed` whether its own vote is not enough.
+    /// `overlapping_since` returns when its oldest running command with a key began.
     pub(crate) async fn run(
         &self,
         position: impl Fn() -> Option<Position>,
         is_behind: impl Fn() -> bool,
         is_disputed: impl Fn() -> bool,
+        overlapping_since: impl Fn() -> Option<Instant>,
     ) {
         self.enabled().await;
         tokio::join!(
@@ -71,7 +74,7 @@ impl Snapshots {
             Box::pin(self.maintain()),
             self.announce_while(is_behind),
             Box::pin(self.announce_hashing()),
-            Box::pin(self.take_when_due(position, is_disputed))
+            Box::pin(self.take_when_due(position, is_disputed, overlapping_since))
         );
     }
 
@@ -162,7 +165,12 @@ impl Snapshots {
         self.log()?.append(&entry).await.map_err(Error::failed)
     }
 
-    async fn take_when_due(&self, position: impl Fn() -> Option<Position>, is_disputed: impl Fn() -> bool) {
+    async fn take_when_due(
+        &self,
+        position: impl Fn() -> Option<Position>,
+        is_disputed: impl Fn() -> bool,
+        overlapping_since: impl Fn() -> Option<Instant>,
+    ) {
         let mut space = self.measure_space().await;
         let mut measured = Instant::now();
         let mut age = SnapshotAge::new();
@@ -178,6 +186,7 @@ impl Snapshots {
             if due().is_none() {
                 continue;
             }
+            long_commands::wait(&overlapping_since).await;
             // Do not pause the application for a snapshot that cannot be stored or is no longer due.
             if self.refresh().await.is_err() {
                 sleep(REFRESH_RETRY_DELAY).await;

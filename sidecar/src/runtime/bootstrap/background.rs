@@ -27,6 +27,8 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
         (!is_held).then_some(position)
     };
     let is_behind = || replica.pace().is_behind() && !features.handover.is_open();
+    let is_disputed = || replica.history().is_disputed();
+    let overlapping_since = || replica.pace().overlapping_since();
     let writer = HistoryWriter { replica, log, agent: &agent.pod().name, class };
     let lag_check = LagCheck { agent, engine, class };
     let scheduler = Scheduler { engine: &engine.name, replica, log };
@@ -39,7 +41,7 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
     // Unlike `join!`, this polls only the task that was woken.
     let mut tasks = FuturesUnordered::from_iter([
         importing.boxed(),
-        features.snapshots.run(snapshot_position, is_behind, || replica.history().is_disputed()).boxed(),
+        features.snapshots.run(snapshot_position, is_behind, is_disputed, overlapping_since).boxed(),
         writer.run(|| agent.phase() != Phase::Running).boxed(),
         lag_check.run().boxed(),
         scheduler.run().boxed(),

@@ -2,6 +2,7 @@
 
 mod code;
 mod disputes;
+mod long_commands;
 mod overload;
 mod volumes;
 
