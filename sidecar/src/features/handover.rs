@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::heartbeat::State;
+use decree_wire::heartbeat::{State, reason};
 use decree_wire::position::Position;
 use decree_wire::rollout::{Role, Rollout, RolloutReport, StateSharing};
 use parking_lot::Mutex;
@@ -62,6 +62,8 @@ pub(crate) struct ReplicaFacts {
     pub(crate) is_behind: bool,
     /// Its responses differ from the history or from the other agents'.
     pub(crate) is_suspect: bool,
+    /// It has halted for that.
+    pub(crate) is_contradicted: bool,
     /// The command that the application keeps failing or refusing.
     pub(crate) blocked_at: Option<Position>,
     /// A command is held until a skip is decided.
@@ -87,6 +89,10 @@ impl ReplicaFacts {
             ),
             is_behind,
             is_suspect: is_wrong || progress.suspicion.is_some(),
+            is_contradicted: progress
+                .trouble
+                .as_ref()
+                .is_some_and(|trouble| trouble.reason == reason::HISTORY_MISMATCH),
             blocked_at: progress.blocked_at(),
             has_hold,
             has_keys,
@@ -253,10 +259,11 @@ impl Handover {
             Some(_) => self.wait_for_long_commands(after, request.generation, voters.to_vec()).await?,
             None => voters.to_vec(),
         };
-        if !voters.is_empty() && voters.iter().filter(|voter| voter.can_vote).count() * 2 <= voters.len() {
+        let count = voters.iter().filter(|voter| !voter.is_contradicted).count();
+        if !voters.is_empty() && voters.iter().filter(|voter| voter.can_vote).count() * 2 <= count {
             return None;
         }
-        self.begin(after, Request { voters: voters.len(), ..request }).await
+        self.begin(after, Request { voters: count, ..request }).await
     }
 
     /// Begins a handover, unless the revisions have changed since `after`. Returns its `Begin` entry.

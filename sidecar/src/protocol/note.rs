@@ -217,6 +217,9 @@ pub(crate) struct Presence {
     /// A handover would stall other keys for a [long command](super::long_commands). Set from version 12.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_long_command: bool,
+    /// Its replay has contradicted the history, so a handover needs no vote from it. Set from version 12.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_contradicted: bool,
     /// Where it accepts forwarded requests.
     pub(crate) address: Option<String>,
 }

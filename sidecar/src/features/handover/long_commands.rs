@@ -68,6 +68,7 @@ mod tests {
         let voter = |&has_long_command: &bool| Presence {
             activation: 0,
             can_vote: true,
+            is_contradicted: false,
             is_leaving: false,
             has_long_command,
             address: None,

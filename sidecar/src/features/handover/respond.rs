@@ -102,7 +102,8 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
     let address = view.own.address.clone();
     // A pod that shuts down has no time to wait, and a blocked command does not end.
     let has_long_command = replica.has_long_command && !is_leaving && replica.blocked_at.is_none();
-    let presence = Presence { activation, can_vote, is_leaving, has_long_command, address };
+    let is_contradicted = replica.is_contradicted && !can_vote;
+    let presence = Presence { activation, can_vote, is_leaving, has_long_command, is_contradicted, address };
     // Retired agents learn from these notes where to forward requests.
     let is_known = view
         .peers

@@ -451,6 +451,7 @@ impl View {
                 let presence = Presence {
                     activation,
                     can_vote: true,
+                    is_contradicted: false,
                     is_leaving: false,
                     has_long_command: false,
                     address,

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use super::fixture::{Stores, enable, endpoints};
 use super::keys::enable_keys;
 use crate::support::client::{TestResponse, request};
+use crate::support::exports::until_noted;
 use crate::support::member::{settings, static_group};
 use crate::support::model::Model;
 use crate::wait::until;
@@ -372,6 +373,22 @@ fn a_retired_agent_is_unready_only_while_it_cannot_reach_an_active_one() {
     // Without an active agent, they hold the requests.
     stores.members.all[NEW].kill();
     until_all(&stores, true);
+}
+
+#[test]
+fn an_agent_whose_replay_differs_does_not_block_a_release() {
+    let mut stores = prepare(|_| {}).with_standby();
+    let position = stores.send(0, "POST", "a", "a", "x").position();
+    until_noted(&stores.members.all[0], "agreement", position);
+    stores.members.all[1].kill();
+    stores.restart_app(1);
+    stores.app(1).state.length_offset.store(1, SeqCst);
+    stores.members.all[1].start();
+    until("the halt", || stores.has_trouble(1, "HistoryMismatch"));
+
+    stores.want("new", 2);
+    stores.until_handed_over();
+    assert_eq!(stores.send(1, "POST", "b", "a", "x").body, (OFFSET + 2).to_string());
 }
 
 #[test]
