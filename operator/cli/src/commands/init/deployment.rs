@@ -23,7 +23,7 @@ pub(super) fn advise(input: &Input, engine: &Value, notes: &mut Vec<String>) {
     }
     let others: Vec<&Object> = input.others.iter().collect();
     if let Some(rollout) = rollout_of(workload, &others)
-        && engine["agents"][0]["rollout"]["strategy"] == "Handover"
+        && hands_over(&engine["agents"][0])
     {
         notes.push(format!(
             "{} runs the pods, so you must name their revisions for a handover. See \
@@ -31,4 +31,8 @@ pub(super) fn advise(input: &Input, engine: &Value, notes: &mut Vec<String>) {
             rollout.label()
         ));
     }
+}
+
+fn hands_over(class: &Value) -> bool {
+    class["snapshot"].is_object() && class["rollout"]["strategy"] != "Replay"
 }

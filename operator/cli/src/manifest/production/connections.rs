@@ -87,8 +87,7 @@ pub(super) fn needed_by(agent: &Agent, scope: &Scope<'_>) -> Vec<Connection> {
         all.push(connection(Ingress, Peer::Anyone, proxy, "clients", CLIENTS));
     }
     for class in &scope.classes {
-        let forwards =
-            class.agent.class == agent.class && agent.replicate.is_some() && agent.handover().is_some();
+        let forwards = class.agent.class == agent.class && agent.replicate.is_some() && agent.hands_over();
         for workload in &class.workloads {
             let pods = agents(scope, class, workload);
             let is_tunneled = (has_group || forwards) && mesh::is_ambient(&pods);

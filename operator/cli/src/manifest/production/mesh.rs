@@ -33,7 +33,7 @@ fn has_proxy(pods: &Pods) -> bool {
 /// During a handover, old pods forward to a pod's address. Istio's proxy sends that as plain text, unless a headless
 /// Service lists the address.
 pub(super) fn check(scope: &Scope<'_>, class: &Class<'_>, pods: &Pods) -> Option<Finding> {
-    let forwards = class.agent.replicate.is_some() && class.agent.handover().is_some();
+    let forwards = class.agent.replicate.is_some() && class.agent.hands_over();
     if !forwards || !has_proxy(pods) || scope.objects.iter().any(|object| lists_addresses(object, pods)) {
         return None;
     }

@@ -145,7 +145,9 @@ fn template(class: &Class<'_>, workload: &Object) -> Vec<Finding> {
     if image.ends_with(":latest") || image.rsplit('/').next().is_some_and(|name| !name.contains(':')) {
         findings.push(Finding::warning(
             "ImageNotPinned",
-            format!("{title} runs {image}, so a new pod may replay the log with different code."),
+            format!(
+                "{title} runs {image}, so different code can start without a handover, and replay the log."
+            ),
             "Give the image a version tag or a digest.",
         ));
     }

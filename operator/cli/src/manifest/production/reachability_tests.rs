@@ -267,6 +267,10 @@ fn a_handover_needs_the_proxy_port_between_pods() {
     let rules = "{from: [{namespaceSelector: {matchLabels: {name: edge}}}]}, {ports: [{port: 7073}]}";
     let mut case = Case::new().with_policy("shop", "ingress", rules);
     assert_eq!(case.blocked(), "");
-    case.engine["spec"]["agents"][0]["rollout"] = json!({"strategy": "Handover"});
-    assert_eq!(case.blocked(), "engine's pods:7072");
+    case.engine["spec"]["agents"][0]["snapshot"] = json!({"http": {"save": "/state", "load": "/state"}});
+    let blocked = "engine's pods:7072";
+    for (strategy, expected) in [(None, blocked), (Some("Handover"), blocked), (Some("Replay"), "")] {
+        case.engine["spec"]["agents"][0]["rollout"] = json!({"strategy": strategy});
+        assert_eq!(case.blocked(), expected, "{strategy:?}");
+    }
 }

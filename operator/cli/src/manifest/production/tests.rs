@@ -44,7 +44,7 @@ operator: {spec: {replicas: 2, template: {metadata: {labels: {app: o}}, spec: {p
 operatorPolicy: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {matchLabels: {app: o}}}}
 alerts: {kind: PrometheusRule, spec: {groups: [{rules: [{alert: DecreeAgentHalted}]}]}}
 ";
-const HANDOVER_WITH_ISTIO: &str = "class: {rollout: {strategy: Handover}}, \
+const HANDOVER_WITH_ISTIO: &str = "class: {snapshot: {http: {save: /state, load: /state}}}, \
     namespace: {kind: Namespace, metadata: {name: shop, labels: {istio-injection: enabled}}}";
 const AMBIENT: &str =
     "namespace: {kind: Namespace, metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient}}}";
