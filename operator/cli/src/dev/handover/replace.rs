@@ -5,20 +5,25 @@
 
 use std::time::Duration;
 
+use decree_wire::heartbeat::reason;
 use futures::future::join_all;
 use http::Method;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::dev::agent::Duty;
-use crate::dev::class::Class;
+use crate::dev::class::{Class, Statuses};
 use crate::dev::monitor;
 
+/// How long a step waits for long commands to end, before it pauses other clients.
+pub(super) const LONG_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the agent may take to finish its requests, and then its commands.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the requests at other agents get to reach the log. Subscriptions among them never end.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the sidecar may take to start, and then the group to elect a leader.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
+/// Clients are held only for commands that end within this time.
+const SHORT_COMMAND: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns once the new sidecar runs. `class` is one of `classes`.
@@ -32,6 +37,11 @@ pub(super) async fn replace(
     let agent = &class.agents[index];
     class.router.set_withdrawn(Some(index));
     let _ = timeout(DRAIN_TIMEOUT, class.router.idle(Some(index))).await;
+    tokio::select! {
+        () = Box::pin(wait_for_long_commands(class, index)) => {}
+        // The handover is going to fail, and to name that handler.
+        _ = class.wait(LONG_COMMAND_TIMEOUT, |all| has_overdue_handler(all, index).then_some(())) => {}
+    }
     Box::pin(monitor::wait_for_history(std::slice::from_ref(agent))).await;
     let _holds: Vec<_> = classes.iter().map(|class| class.router.hold()).collect();
     let _ = timeout(APPEND_TIMEOUT, join_all(classes.iter().map(|class| class.router.idle(None)))).await;
@@ -47,6 +57,22 @@ pub(super) async fn replace(
         let _ = timeout(RESTART_TIMEOUT, Box::pin(barrier(class, index))).await;
     }
     class.router.set_withdrawn(None);
+}
+
+/// Returns once the agent's commands end quickly. Other clients are served meanwhile. The caller limits the time.
+async fn wait_for_long_commands(class: &Class<'_>, index: usize) {
+    loop {
+        let started = Instant::now();
+        Box::pin(barrier(class, index)).await;
+        if started.elapsed() < SHORT_COMMAND {
+            return;
+        }
+    }
+}
+
+fn has_overdue_handler(statuses: &Statuses, index: usize) -> bool {
+    let mut troubles = statuses[index].iter().flat_map(|status| &status.troubles);
+    troubles.any(|trouble| trouble.reason == reason::HANDLER_OVERDUE)
 }
 
 fn is_applying(class: &Class<'_>, index: usize) -> bool {
