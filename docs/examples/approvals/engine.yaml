@@ -12,5 +12,4 @@ spec:
       stateCheck: {path: /state}                        # compare the copies' state
     replicate:
       rules: [{methods: [POST], pathPrefix: /payments}] # other writes are refused
-    snapshot: {http: {save: /state, load: /restore}}    # start new copies from that state
-    rollout: {strategy: Handover}                       # and new versions too
+    snapshot: {http: {save: /state, load: /restore}}    # start new copies and versions from it

@@ -11,7 +11,6 @@ spec:
       deterministic: {runtime: Python}
       stateCheck: {path: /state}
     snapshot: {volume: {name: data}}
-    rollout: {strategy: Handover}
     replicate:
       rules:
       - {methods: [POST], pathPrefix: /chat/}

@@ -7,12 +7,15 @@
 //! ```
 //!
 //! Each class has its own front and comparison. The sidecars of all classes form one Raft group. `replay` uses the same
-//! parts for `decree replay`. `handover` replaces the agents with a new revision, and `resync` repairs them.
+//! parts for `decree replay`. `handover` replaces the agents with a new revision, and `resync` repairs them. `code` keeps
+//! edited code from replaying the log.
 
 use std::future::pending;
+use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use decree_crds::engine::agents::Agent as AgentSpec;
 use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +31,7 @@ mod certificates;
 pub(crate) mod child;
 mod class;
 mod class_flags;
+mod code;
 mod compare;
 mod configuration;
 mod console;
@@ -56,6 +60,7 @@ mod progress;
 mod recent_reads;
 mod refusals;
 mod relay;
+mod reloads;
 pub(crate) mod replay;
 pub(crate) mod resync;
 mod router;
@@ -74,6 +79,7 @@ mod writable;
 
 use agent::Agent;
 use class::Class;
+use code::Code;
 use configuration::Configuration;
 use correction::CommandLine;
 use handover::Rollouts;
@@ -105,41 +111,100 @@ pub(crate) async fn run(mut options: Options) -> Result<()> {
     result
 }
 
-async fn run_with(options: Options, line: &CommandLine) -> Result<()> {
+async fn run_with(mut options: Options, line: &CommandLine) -> Result<()> {
     let export = options.from.as_deref().map(|path| Export::open(path, &mut |_| {})).transpose()?;
     let mut spec = LocalSpec::of(&options, export.as_ref(), |_| {})?;
     let listeners = setup::listen(&mut spec, &options).await?;
-    let mut ports = Ports::default();
-    let state = setup::open_state(&mut spec, &options, export.as_ref(), line, &mut ports)?;
-    // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
-    let sockets = tempfile::Builder::new()
-        .prefix("decree-")
-        .tempdir()
-        .context("cannot create a temporary directory")?;
-    let agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
-    let upstreams =
-        options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
-    let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
-    let configuration = setup::configure(&mut spec, &options, &state, &agents, &upstreams)?;
-    for launch in &configuration.launches {
-        front::reserve_files(launch);
-    }
-    let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
-    let revision = hands_over.then(|| state.next_revision()).transpose()?;
-    let classes = setup::classes(&configuration, &agents, &listeners, revision)?;
-    let run = Run {
-        options: &options,
-        export: export.as_ref(),
-        spec: &spec,
-        state: &state,
-        configuration: &configuration,
-        agents: &agents,
-        classes: &classes,
-        upstreams: &upstreams,
-        revision,
+    let hands_over = spec.engine.spec.agents.iter().any(AgentSpec::hands_over);
+    let mut session = Session {
+        line,
+        export,
+        spec,
+        listeners,
+        page: ui::Server::bind(0).await?,
+        signaled: Box::pin(signaled_with(!hands_over)?),
     };
-    run.announce();
-    Box::pin(run.until_stopped(listeners)).await
+    loop {
+        let next = Box::pin(session.run(&options)).await?;
+        options.forget_one_time_flags();
+        match next {
+            Next::Exit => return Ok(()),
+            Next::Restart => {}
+            Next::Reset => options.reset = true,
+        }
+    }
+}
+
+/// Completes at the first signal that ends the program.
+type Signaled = Pin<Box<dyn Future<Output = ()>>>;
+
+/// What stays the same if the copies start again with edited code.
+struct Session<'a> {
+    line: &'a CommandLine,
+    export: Option<Export>,
+    spec: LocalSpec,
+    listeners: Vec<TcpListener>,
+    page: ui::Server,
+    signaled: Signaled,
+}
+
+/// What follows a run.
+enum Next {
+    Exit,
+    Restart,
+    /// Another run, on a new log.
+    Reset,
+}
+
+impl Session<'_> {
+    async fn run(&mut self, options: &Options) -> Result<Next> {
+        let export = self.export.as_ref();
+        let mut spec = self.spec.clone();
+        let mut ports = Ports::default();
+        let mut state = setup::open_state(&mut spec, options, export, &mut ports)?;
+        let code = tokio::select! {
+            biased;
+            () = &mut self.signaled => return Ok(Next::Exit),
+            code = Box::pin(Code::admit(&spec, options, &mut state)) => code?,
+        };
+        let Some(code) = code else { return Ok(Next::Reset) };
+        setup::start_run(&mut spec, options, export, self.line, &mut state)?;
+        // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
+        let sockets = tempfile::Builder::new()
+            .prefix("decree-")
+            .tempdir()
+            .context("cannot create a temporary directory")?;
+        let agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
+        let upstreams =
+            options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
+        let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
+        let configuration = setup::configure(&mut spec, options, &state, &agents, &upstreams)?;
+        for launch in &configuration.launches {
+            front::reserve_files(launch);
+        }
+        let classes = setup::classes(&configuration, &code, &agents, &self.listeners)?;
+        let run = Run {
+            options,
+            export,
+            spec: &spec,
+            state: &state,
+            code: &code,
+            configuration: &configuration,
+            agents: &agents,
+            classes: &classes,
+            upstreams: &upstreams,
+            page: &self.page,
+        };
+        for class in &code.classes {
+            code.save(class, &state)?;
+        }
+        run.announce();
+        let next = Box::pin(run.until_stopped(&mut self.listeners, &mut self.signaled)).await;
+        let recorded = classes.iter().try_for_each(|class| {
+            code.finish(class.code, class.agents, class.ready_at.get().is_some(), &state)
+        });
+        next.and_then(|next| recorded.map(|()| next))
+    }
 }
 
 /// Everything that has been set up for one run.
@@ -148,17 +213,22 @@ struct Run<'a> {
     export: Option<&'a Export>,
     spec: &'a LocalSpec,
     state: &'a StateDir,
+    code: &'a Code,
     configuration: &'a Configuration,
     agents: &'a [Agent],
     classes: &'a [Class<'a>],
     upstreams: &'a [LocalUpstream],
-    /// The first revision, if any class has handovers.
-    revision: Option<u64>,
+    page: &'a ui::Server,
 }
 
 impl Run<'_> {
+    /// The highest revision, if any class has handovers.
+    fn revision(&self) -> Option<u64> {
+        self.code.classes.iter().filter_map(|class| class.revision.get()).max()
+    }
+
     fn hands_over(&self) -> bool {
-        self.revision.is_some()
+        self.revision().is_some()
     }
 
     fn start_timeout(&self) -> Duration {
@@ -174,16 +244,15 @@ impl Run<'_> {
         let verb = if self.state.is_new { "keeping the log in" } else { "resuming from" };
         let directory = self.options.state_dir.display();
         console::announce(&format!("starting {} agents, {verb} {directory}", self.agents.len()));
+        console::announce(&format!("web page at {}", self.page.url()));
     }
 
-    /// Starts the processes and observes them, until a signal arrives or one of them fails.
-    async fn until_stopped(&self, listeners: Vec<TcpListener>) -> Result<()> {
-        let Self { options, classes, upstreams, state, .. } = *self;
-        let page = ui::Server::bind(0).await?;
-        console::announce(&format!("web page at {}", page.url()));
-        let signaled = signaled_with(!self.hands_over())?;
+    /// Starts the processes and observes them, until a signal arrives, one of them fails, or a copy would restart with
+    /// edited code.
+    async fn until_stopped(&self, listeners: &mut Vec<TcpListener>, signaled: &mut Signaled) -> Result<Next> {
+        let Self { options, classes, upstreams, state, page, .. } = *self;
         let reloads = self.hands_over().then(Reloads::listen).transpose()?;
-        if let Some(revision) = self.revision {
+        if let Some(revision) = self.revision() {
             let pid = std::process::id();
             console::announce(&format!(
                 "this is revision {revision}; to hand over to edited code, run: kill -HUP {pid}"
@@ -192,22 +261,31 @@ impl Run<'_> {
         let stop = CancellationToken::new();
         let checks = ProcessChecks::new(classes, upstreams, state, options);
         let serve_until_signal = async {
-            tokio::select! {
+            let next = tokio::select! {
                 biased;
-                () = signaled => console::announce("stopping"),
-                () = self.hand_over_at(reloads) => {}
-                () = Box::pin(self.serve_classes(listeners, &checks)) => {}
+                () = &mut *signaled => {
+                    console::announce("stopping");
+                    Next::Exit
+                }
+                () = self.code.restart.cancelled() => Next::Restart,
+                () = self.hand_over_at(reloads) => Next::Exit,
+                () = Box::pin(self.serve_classes(listeners, &checks)) => Next::Exit,
+            };
+            // During a restart, new clients wait to be accepted.
+            let is_restart = matches!(next, Next::Restart);
+            if !is_restart {
+                listeners.clear();
             }
-            self.finish(&checks).await
+            Box::pin(self.finish(&checks, options.check_replay && !is_restart)).await.map(|()| next)
         };
         let observe = async {
             let _stop_all = stop.clone().drop_guard();
             let result = tokio::select! {
                 biased;
-                () = stop.cancelled() => Ok(()),
+                () = stop.cancelled() => Ok(Next::Exit),
                 result = Box::pin(serve_until_signal) => result,
-                result = Box::pin(self.import_and_monitor(&checks)) => result,
-                () = Box::pin(ui::serve(&page, Source::dev(&options.state_dir), Secrets::default())) => Ok(()),
+                result = Box::pin(self.import_and_monitor(&checks)) => result.map(|()| Next::Exit),
+                () = Box::pin(ui::serve(page, Source::dev(&options.state_dir), Secrets::default())) => Ok(Next::Exit),
             };
             Box::pin(monitor::save_last_progress(self.agents, state)).await;
             result
@@ -234,15 +312,15 @@ impl Run<'_> {
     /// Starts a handover at each reload, until the terminal closes.
     async fn hand_over_at(&self, reloads: Option<(Reloads, impl Future<Output = ()>)>) {
         let Some((reloads, terminal_closed)) = reloads else { return pending::<()>().await };
-        let Self { classes, configuration, state, .. } = *self;
-        let rollouts = Rollouts { classes, configuration, state, start_timeout: self.start_timeout() };
+        let Self { classes, configuration, state, code, .. } = *self;
+        let rollouts = Rollouts { classes, configuration, state, code, start_timeout: self.start_timeout() };
         tokio::select! {
             () = terminal_closed => {}
             () = Box::pin(rollouts.run(reloads)) => {}
         }
     }
 
-    async fn serve_classes(&self, listeners: Vec<TcpListener>, checks: &ProcessChecks<'_>) {
+    async fn serve_classes(&self, listeners: &[TcpListener], checks: &ProcessChecks<'_>) {
         let Self { options, classes, configuration, spec, .. } = *self;
         let fronts = classes.iter().zip(listeners);
         let fronts = fronts.map(|(class, listener)| serve(class, listener, options, self.hands_over()));
@@ -257,15 +335,15 @@ impl Run<'_> {
     }
 
     /// The last checks and snapshots, while the agents still run. Another signal cuts them short.
-    async fn finish(&self, checks: &ProcessChecks<'_>) -> Result<()> {
-        let Self { options, classes, configuration, .. } = *self;
+    async fn finish(&self, checks: &ProcessChecks<'_>, checks_replay: bool) -> Result<()> {
+        let Self { classes, configuration, code, .. } = *self;
         monitor::wait_for_history(self.agents).await;
         subscriptions::drain(classes, &self.spec.engine).await;
         monitor::report_last_calls(classes, &self.spec.engine.spec).await;
         checks.finish().await;
-        let checked = if options.check_replay {
+        let checked = if checks_replay {
             let canceled = signaled_with(!self.hands_over())?;
-            check_replay(classes, configuration, self.start_timeout(), canceled).await
+            check_replay(classes, configuration, code, self.start_timeout(), canceled).await
         } else {
             Ok(())
         };
@@ -274,7 +352,7 @@ impl Run<'_> {
             () = handover::save_final_snapshots(classes) => {}
             () = canceled => {}
         }
-        if !options.check_replay {
+        if !checks_replay {
             classes.iter().for_each(exit_check::request_at_stop);
         }
         checked
@@ -285,6 +363,7 @@ impl Run<'_> {
 async fn check_replay(
     classes: &[Class<'_>],
     configuration: &Configuration,
+    code: &Code,
     start_timeout: Duration,
     canceled: impl Future<Output = ()>,
 ) -> Result<()> {
@@ -295,13 +374,15 @@ async fn check_replay(
         anyhow::Ok(())
     };
     tokio::select! {
+        biased;
+        () = code.restart.cancelled() => bail!("the replay check was canceled, because the code has changed"),
         result = Box::pin(check) => result.context("the replay check failed"),
         () = canceled => bail!("the replay check was canceled"),
     }
 }
 
 /// Serves the clients of a class, and compares its copies. Runs until dropped.
-async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options, hands_over: bool) {
+async fn serve(class: &Class<'_>, listener: &TcpListener, options: &Options, hands_over: bool) {
     let Class { launch, agents, statuses, .. } = class;
     let (reads, queue) = compare::reads::queue();
     let replicates = launch.apply_path.is_none();
@@ -342,7 +423,7 @@ async fn supervise(
         let _stop_all = stop.clone().drop_guard();
         let addresses = class.agents.iter().map(|agent| agent.proxy).chain([class.front]).collect();
         let supervisor = Supervisor::new(agent, class.launch, options);
-        supervisor.with_class_addresses(addresses).run(stop).await
+        supervisor.with_class_addresses(addresses).with_code(class.code).run(stop).await
     };
     let keep_agents = async {
         let _stopped = agents_stopped.clone().drop_guard();

@@ -11,6 +11,25 @@ use super::stores::{add, serve, until_healthy};
 use super::{problems, request_snapshot, state_hashes, wait_snapshot, wait_state_changed};
 
 const TABLE: &str = "create table if not exists notes (body)";
+/// By default, a stop would save a snapshot, and a release would be a handover.
+const ENGINE_WITH_REPLAY: &str = "\
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: notes}
+spec:
+  consensusGroup: {name: notes}
+  agents:
+  - class: app
+    app: {port: 8000, deterministic: {runtime: Python}}
+    replicate: {rules: [{methods: [POST], pathPrefix: /}]}
+    rollout: {strategy: Replay}
+";
+
+fn serve_with_replay(directory: &Path, agents: &str, arguments: &[&str]) -> Result<Session> {
+    let manifest = directory.join("engine.yaml");
+    fs::write(&manifest, ENGINE_WITH_REPLAY)?;
+    serve(directory, &[&format!("-f={}", manifest.display()), agents], "python3", arguments)
+}
 
 fn file(directory: &Path, agent: &Agent, name: &str) -> PathBuf {
     directory.join("state").join(&agent.name).join("files").join(name)
@@ -34,14 +53,14 @@ fn until_all_report(session: &Session, reason: &str) -> Result<()> {
 
 /// Adds a note, restarts all copies with a `migration` at start-up, and adds another.
 fn release(directory: &Path, agents: &str, has_snapshot: bool, migration: &str) -> Result<Session> {
-    let mut session = serve(directory, &[agents], "python3", &["sqlite", TABLE])?;
+    let mut session = serve_with_replay(directory, agents, &["sqlite", TABLE])?;
     add(&session, "tea")?;
     until_healthy(&session, 1)?;
     if has_snapshot {
         take_snapshot(&session)?;
     }
     ensure!(session.interrupt()?);
-    let session = serve(directory, &[agents], "python3", &["sqlite", TABLE, migration])?;
+    let session = serve_with_replay(directory, agents, &["sqlite", TABLE, migration])?;
     add(&session, "coffee")?;
     Ok(session)
 }
@@ -102,7 +121,7 @@ fn the_warning_about_a_temporary_file_ends_even_if_a_command_comes_between() -> 
 #[ignore = "needs Python: cargo verify --full"]
 fn a_replay_that_changes_every_copy_is_reported_and_stops_nothing() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let mut session = serve(directory.path(), &[], "python3", &["files"])?;
+    let mut session = serve_with_replay(directory.path(), "--agents=3", &["files"])?;
     add(&session, "old")?;
     for (agent, _) in session.settled()? {
         File::open(file(directory.path(), &agent, "old.note"))?.set_modified(SystemTime::UNIX_EPOCH)?;
@@ -114,7 +133,7 @@ fn a_replay_that_changes_every_copy_is_reported_and_stops_nothing() -> Result<()
     add(&session, "milk")?;
     ensure!(session.interrupt()?);
 
-    let session = serve(directory.path(), &[], "python3", &["files"])?;
+    let session = serve_with_replay(directory.path(), "--agents=3", &["files"])?;
     until_all_report(&session, "NotDeterministic")?;
     add(&session, "sugar")?;
     take_snapshot(&session)?;

@@ -51,13 +51,19 @@ pub(super) struct Agent {
     /// What a candidate's application did, such as "exited with status 1".
     #[serde(skip)]
     pub(super) failure: RefCell<Option<String>>,
+    /// One of its sidecars has delivered a command in this run.
+    #[serde(skip)]
+    pub(super) has_applied_commands: Cell<bool>,
+    /// One of them has restored a snapshot.
+    #[serde(skip)]
+    pub(super) has_restored: Cell<bool>,
     /// The application is about to be started, or has not opened its port since.
     #[serde(skip)]
     pub(super) is_starting: Cell<bool>,
     /// Makes the supervisor replace both processes, as if the pod were deleted.
     #[serde(skip)]
     pub(super) replace: Notify,
-    /// Makes the supervisor restart the application, because it has replaced its worker process.
+    /// Makes the supervisor restart the application, because it has replaced its worker process, or reloaded edited code.
     #[serde(skip)]
     pub(super) lost_worker: Notify,
     #[serde(skip)]
@@ -116,6 +122,8 @@ impl Agent {
                 diverged_at: Cell::default(),
                 duty: Cell::new(Duty::Copy),
                 failure: RefCell::default(),
+                has_applied_commands: Cell::new(false),
+                has_restored: Cell::new(false),
                 is_starting: Cell::new(true),
                 replace: Notify::new(),
                 lost_worker: Notify::new(),

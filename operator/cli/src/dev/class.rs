@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::agent::Agent;
+use super::code::ClassCode;
 use super::configuration::Launch;
 use super::console;
 use super::router::Router;
@@ -23,6 +24,7 @@ pub(super) type Statuses = Vec<Option<Status>>;
 #[derive(Debug)]
 pub(super) struct Class<'a> {
     pub(super) launch: &'a Launch,
+    pub(super) code: &'a ClassCode,
     pub(super) agents: &'a [Agent],
     pub(super) front: SocketAddr,
     pub(super) router: Router,
@@ -38,7 +40,7 @@ pub(super) struct Class<'a> {
 
 impl<'a> Class<'a> {
     /// In `all`, those of one class are adjacent.
-    pub(super) fn new(launch: &'a Launch, all: &'a [Agent], front: SocketAddr) -> Self {
+    pub(super) fn new(launch: &'a Launch, code: &'a ClassCode, all: &'a [Agent], front: SocketAddr) -> Self {
         let mut classes = all.chunk_by(|one, next| one.class == next.class);
         let agents = classes.find(|agents| agents[0].class == launch.class).unwrap_or_default();
         // Clients of a class with `apply` call the application itself, which proposes the commands.
@@ -46,6 +48,7 @@ impl<'a> Class<'a> {
             |agent: &Agent| if launch.apply_path.is_none() { agent.proxy } else { agent.application };
         Self {
             launch,
+            code,
             agents,
             front,
             router: Router::new(agents.iter().map(target))

@@ -92,7 +92,7 @@ pub(super) struct Launch {
     pub(super) environment: Vec<(String, String)>,
     /// The number of agents that run the program. Any other is a spare.
     pub(super) copies: usize,
-    /// Set if the rollout strategy is `Handover`.
+    /// Set if the class has handovers.
     pub(super) rollout: Option<Rollout>,
     /// The subscriptions whose events the class receives, each with its path.
     pub(super) incoming: BTreeMap<String, Option<String>>,

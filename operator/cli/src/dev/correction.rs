@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 pub(super) const ADVICE_PREFIX: &str = "  --";
 const MAX_FLAGS: usize = 64;
 /// These are meant for one run, so they are repeated only if they are advised again.
-const ONE_TIME: [&str; 3] = ["--reset", "--skip", "--accept-replay"];
+const ONE_TIME: [&str; 4] = ["--reset", "--replay", "--skip", "--accept-replay"];
 /// A new value of these replaces the old one.
 const SINGLE_VALUED: [&str; 3] = ["--deterministic", "--state-check", "--start-timeout"];
 
@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn flags_that_conflict_with_a_reset_are_not_repeated() {
         assert_eq!(
-            corrected("decree dev --skip 7 --accept-replay=9 node app", "--first-pod --reset").unwrap(),
+            corrected("decree dev --skip 7 --replay --accept-replay=9 node app", "--first-pod --reset")
+                .unwrap(),
             "decree dev --replicate 'POST /' --first-pod --reset -- node app"
         );
     }

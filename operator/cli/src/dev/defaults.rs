@@ -51,7 +51,7 @@ fn runtime_of(command: &[OsString]) -> Option<Runtime> {
 }
 
 /// The first word that is not `env`, or one of its options or variables.
-fn program_in<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(super) fn program_in<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     words.find(|word| !Path::new(word).ends_with("env") && !word.starts_with('-') && !word.contains('='))
 }
 

@@ -50,7 +50,7 @@ fn extra_connections(launch: &Launch) -> usize {
 /// Runs until dropped. Requests are relayed one by one if they, their cookies or the files are compared, or if a
 /// connection may have to move to another agent or be held back.
 pub(super) async fn serve(
-    listener: TcpListener,
+    listener: &TcpListener,
     class: &Class<'_>,
     reads: Option<reads::Handle>,
     holds_requests: bool,

@@ -1,9 +1,10 @@
-//! Does at SIGHUP what a Deployment's rollout does for a class with `rollout.strategy: Handover`.
+//! Does at SIGHUP what a Deployment's rollout does for a class with handovers.
 //!
 //! One agent becomes the candidate, and starts the program as a new revision. The sidecars hand the class over to it.
 //! The other agents are then replaced one at a time. A candidate that fails becomes a spare until the next attempt.
 //!
-//! A local group has fixed members, so a class with one copy has a spare from the start.
+//! A local group has fixed members, so a class with one copy and `strategy: Handover` has a spare from the start. Without
+//! a spare, the run restarts instead, and the new revision takes over from the final snapshot.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use decree_wire::rollout::{Activation, Role};
 
 use super::agent::Duty;
 use super::class::{Class, Statuses, latest_report};
+use super::code::Code;
 use super::configuration::Configuration;
 use super::console::{Topic, announce, recap};
 use super::exit_check;
@@ -24,7 +26,7 @@ mod final_snapshot;
 mod replace;
 
 pub(super) use final_snapshot::save as save_final_snapshots;
-use replace::replace;
+use replace::{LONG_COMMAND_TIMEOUT, replace};
 
 /// Covers the sidecars' own waits: a roll call that nobody answers, and the lease of an agent that has stopped.
 const PROTOCOL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,6 +48,7 @@ pub(super) struct Rollouts<'a> {
     pub(super) classes: &'a [Class<'a>],
     pub(super) configuration: &'a Configuration,
     pub(super) state: &'a StateDir,
+    pub(super) code: &'a Code,
     pub(super) start_timeout: Duration,
 }
 
@@ -54,6 +57,12 @@ impl Rollouts<'_> {
     pub(super) async fn run(&self, mut reloads: Reloads) {
         loop {
             reloads.next().await;
+            let classes = || self.classes.iter().filter(|class| class.launch.rollout.is_some());
+            if classes().any(|class| class.agents.len() == 1) {
+                announce("stopping, because a class has no second agent to hand over to");
+                self.code.restart.cancel();
+                continue;
+            }
             let revision = match self.state.next_revision() {
                 Ok(revision) => revision,
                 Err(error) => {
@@ -61,7 +70,7 @@ impl Rollouts<'_> {
                     continue;
                 }
             };
-            for class in self.classes.iter().filter(|class| class.launch.rollout.is_some()) {
+            for class in classes() {
                 let topic = Topic::Handover(class.launch.class.clone());
                 match Box::pin(self.roll_out(class, revision)).await {
                     Ok(()) => recap().set_current(&topic, false),
@@ -77,7 +86,10 @@ impl Rollouts<'_> {
 
     async fn roll_out(&self, class: &Class<'_>, revision: u64) -> Result<()> {
         // The prefetch and the handover each have that timeout.
-        let limit = self.start_timeout + class.launch.handover_timeout() * 2 + PROTOCOL_TIMEOUT;
+        let limit = self.start_timeout
+            + class.launch.handover_timeout() * 2
+            + LONG_COMMAND_TIMEOUT
+            + PROTOCOL_TIMEOUT;
         // Until a revision has claimed the class, the candidate would replay the log instead.
         let claimed = |all: &Statuses| latest_report(all)?.active.revision.clone();
         if class.wait(self.start_timeout + PROTOCOL_TIMEOUT, claimed).await.is_none() {
@@ -87,10 +99,19 @@ impl Rollouts<'_> {
         let candidate = &class.agents[first];
         class.announce(&format!("starting revision {revision} on {}", candidate.name));
         class.router.take_longest_hold();
-        let active = Box::pin(self.activate(class, first, revision, limit)).await?;
+        let version = class.code.on_disk().await?;
+        let activated = Box::pin(self.activate(class, first, revision, limit)).await;
+        if activated.is_ok() {
+            class.code.activate(version, revision);
+        }
+        self.code.save(class.code, self.state)?;
+        let active = activated?;
+        // The log does not show how long the front address held requests back.
+        let held = class.router.take_longest_hold();
         class.announce(&format!(
             "revision {revision} is active from position {}; commands paused for {} ms",
-            active.first, active.pause_ms
+            active.first,
+            held.as_millis().max(active.pause_ms.into())
         ));
         // The candidate's application may have failed just as its revision became active.
         let is_running =
@@ -112,7 +133,7 @@ impl Rollouts<'_> {
                 );
             }
         }
-        let held = class.router.take_longest_hold().as_millis();
+        let held = class.router.take_longest_hold().max(held).as_millis();
         class.announce(&format!(
             "every copy runs revision {revision}; the front address held requests for up to {held} ms"
         ));
@@ -136,10 +157,11 @@ impl Rollouts<'_> {
         let ended = |all: &Statuses| {
             // With a volume, the pause includes the application's start, which can outlast a write's timeout. With
             // `apply`, a retired agent forwards nothing. Earlier requests finish during the sidecars' roll call.
-            if launch.has_volume && is_past_prefetch(all, index)
-                || launch.apply_path.is_some() && !candidate.is_starting.get()
-            {
+            if (launch.has_volume || launch.apply_path.is_some()) && is_pausing(all, index) {
                 hold.get_or_insert_with(|| class.router.hold());
+            } else if all[index].is_some() {
+                // The candidate waits for long commands.
+                hold = None;
             }
             let exit = candidate.failure.borrow().as_ref().map(|cause| format!("the application {cause}"));
             activation(all, &name).map(Ok).or(failure(all, index, &name).or(exit).map(Err))
@@ -186,7 +208,7 @@ fn choose_candidate(class: &Class<'_>) -> usize {
 }
 
 /// Whether the candidate at `index` is about to pause the class, or has done so.
-fn is_past_prefetch(statuses: &Statuses, index: usize) -> bool {
+fn is_pausing(statuses: &Statuses, index: usize) -> bool {
     let report = statuses[index].as_ref().and_then(|status| status.rollout.as_ref());
     report.is_some_and(|report| report.prepared || report.role == Role::Incoming)
 }

@@ -16,6 +16,7 @@ use super::class::{Class, Statuses};
 use super::console::{Compared, Topic, announce, recap, report};
 use super::process_checks::ProcessChecks;
 use super::progress::Progress;
+use super::reloads::ReloadDetector;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
 use super::{class_flags, compare, direct_calls, filtered, hook, keyless, refusals, runtime, settings};
@@ -47,6 +48,7 @@ pub(super) async fn run(
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
     let mut listed = (Vec::new(), Vec::new());
     let mut has_started = false;
+    let mut reloads = ReloadDetector::default();
     let mut awaited_settings = if state.is_new { None } else { settings };
     let mut reported_credentials = BTreeSet::new();
     let mut hook_reported = vec![false; classes.len()];
@@ -54,6 +56,7 @@ pub(super) async fn run(
     loop {
         let mut statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
+        Box::pin(reloads.stop_edited(classes, &mut statuses)).await;
         // Before a halt is announced, so that the advised --skip finds it.
         let searches = agents.iter().zip(&mut statuses).map(|(agent, status)| wait_for_search(agent, status));
         let _ = timeout(SEARCH_TIMEOUT, join_all(searches)).await;
@@ -133,6 +136,12 @@ fn updated_progress<'a>(
 ) -> Progress {
     let mut progress = state.progress();
     for (agent, status) in statuses {
+        if status.as_ref().is_some_and(Status::has_applied_commands) {
+            agent.has_applied_commands.set(true);
+        }
+        if status.as_ref().and_then(|status| status.snapshots.as_ref()?.restored).is_some() {
+            agent.has_restored.set(true);
+        }
         progress.update(&agent.name, &agent.class, status.as_ref().unwrap_or(&Status::default()));
     }
     progress

@@ -15,7 +15,7 @@ use decree_wire::hook::route::Prefix;
 use decree_wire::key::{KeySource, MAX_CONCURRENCY};
 use http::HeaderName;
 use http::uri::PathAndQuery;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::program::Program;
 
@@ -126,12 +126,21 @@ pub(crate) struct Options {
     /// Delete the log of earlier runs
     #[arg(long)]
     pub(super) reset: bool,
+    /// If the code has changed, apply the log again with it, and accept what differs
+    ///
+    /// Earlier results can change. A class that has saved a snapshot of its state hands that over instead. See
+    /// docs/reference/dev.md#change-the-code.
+    #[arg(long, conflicts_with = "reset")]
+    pub(super) replay: bool,
+    /// What to do whenever changed code would replay the log. Later runs remember it [default: ask]
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub(super) on_code_change: Option<OnCodeChange>,
     /// Skip the poison command at this position, permanently. Refused if an agent has applied it
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) skip: Vec<u64>,
     /// Accept that a replay differs from the recorded history up to this position, permanently
     ///
-    /// For details, run `decree reason HistoryMismatch`.
+    /// It also lets changed code replay. For details, run `decree reason HistoryMismatch`.
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) accept_replay: Option<u64>,
     /// How long a program may take to open its port
@@ -150,6 +159,26 @@ impl Options {
     pub(super) fn stores_usual_credentials(&self) -> bool {
         self.filename.is_empty() && self.from.is_none() && self.fields.deterministic.is_some()
     }
+
+    /// Drops the flags that concern only the log and the code as they were at the start.
+    pub(super) fn forget_one_time_flags(&mut self) {
+        self.reset = false;
+        self.replay = false;
+        self.on_code_change = None;
+        self.accept_replay = None;
+        self.skip.clear();
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum OnCodeChange {
+    /// Ask, or stop if there is no terminal
+    Ask,
+    /// As `--reset`
+    Reset,
+    /// As `--replay`
+    Replay,
 }
 
 /// The flags that stand for fields of an engine. `decree init` takes them too.
@@ -222,16 +251,16 @@ pub(crate) struct SpecFlags {
     /// Sets `snapshot.volume.exclude`.
     #[arg(long, value_name = "PATH", value_parser = parse_exclusion)]
     pub(super) snapshot_exclude: Vec<String>,
-    /// Copy SQLite databases in WAL mode without a pause. No command may run a checkpoint or leave WAL mode
+    /// Copy SQLite databases in WAL mode without a pause. No command may depend on a checkpoint
     ///
     /// Sets `snapshot.volume.pinSqlite`. In `decree dev`, one copy pins its databases at any size, so that such a
     /// command differs.
     #[arg(long)]
     pub(super) pin_sqlite: bool,
-    /// Hand the state over to each new version, without a replay. `decree dev` starts one at SIGHUP. Needs
-    /// snapshot.http or snapshot.volume
+    /// Hand the state over at every start, and not only if the code has changed. Needs snapshot.http or
+    /// snapshot.volume
     ///
-    /// Sets `rollout.strategy: Handover`. Without it, SIGHUP stops `decree dev`.
+    /// Sets `rollout.strategy: Handover`. On a cluster, even a `rollout restart` then pauses writes.
     #[arg(long)]
     pub(super) handover: bool,
     /// Let one copy make the first start, and the others restore its state. That is the default of a new log, so this

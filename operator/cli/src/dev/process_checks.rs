@@ -132,6 +132,7 @@ impl<'a> ProcessChecks<'a> {
             }
         }
         self.report_workers(&opened);
+        self.check_reloaded_workers(&opened).await;
         if is_thorough && !self.has_reported_uncompared.get() {
             self.report_uncompared().await;
         }
@@ -173,6 +174,21 @@ impl<'a> ProcessChecks<'a> {
             self.state.add_shared_file(file).unwrap_or_else(|error| announce(&format!("{error:#}")));
             for agent in self.classes.iter().flat_map(|class| class.agents) {
                 agent.replay_refusal.get_or_init(|| why.clone());
+            }
+        }
+    }
+
+    /// With a snapshot volume, a new worker continues from the files. Edited code must do that through a handover.
+    async fn check_reloaded_workers(&self, opened: &[OpenFiles]) {
+        for class in self.classes.iter().filter(|class| class.launch.has_volume) {
+            for (index, agent) in class.agents.iter().enumerate() {
+                let Some(copy) = opened.iter().find(|copy| copy.target.name == agent.name) else { continue };
+                let is_ready = class.statuses.borrow()[index].as_ref().is_some_and(|status| status.ready);
+                let was_replaced = self.workers.borrow_mut().was_replaced(copy, is_ready);
+                if was_replaced {
+                    self.workers.borrow_mut().record(copy);
+                    class.code.restart_if_edited(agent).await;
+                }
             }
         }
     }

@@ -86,6 +86,19 @@ impl Progress {
         self.unaffected.retain(|position, _| blocking.contains(position));
     }
 
+    /// The highest position that any agent has finished.
+    pub(super) fn furthest(&self) -> Option<u64> {
+        let positions = self.agents.values().flat_map(|agent| {
+            [
+                agent.reached,
+                agent.reached_earlier,
+                agent.beyond.last().copied(),
+                agent.beyond_earlier.last().copied(),
+            ]
+        });
+        positions.max().flatten()
+    }
+
     /// The positions of the commands that block an agent.
     pub(super) fn blocking(&self) -> BTreeSet<u64> {
         self.agents.values().filter_map(|agent| agent.blocked_at).collect()

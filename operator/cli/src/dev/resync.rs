@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use decree_crds::DecisionEngineSpec;
 use decree_operator::model::sidecar_config::options::state_sharing;
 use decree_wire::resync::{Resync, Resynced};
@@ -46,7 +46,7 @@ pub(super) async fn run(
     let mut is_advised = false;
     loop {
         sleep(POLL_INTERVAL).await;
-        if let Err(error) = take_request(&file, classes, spec, configuration) {
+        if let Err(error) = take_request(&file, classes, spec, configuration).await {
             announce(&format!("cannot resync: {error:#}"));
         }
         for class in classes {
@@ -64,7 +64,7 @@ pub(super) async fn run(
     }
 }
 
-fn take_request(
+async fn take_request(
     file: &Path,
     classes: &[Class<'_>],
     spec: &DecisionEngineSpec,
@@ -80,6 +80,14 @@ fn take_request(
     let has_pod = |class: &Class<'_>| class.agents.iter().any(|agent| agent.name == *pod);
     let found = classes.iter().zip(&spec.agents).find(|(class, _)| has_pod(class));
     let (class, declared) = found.with_context(|| format!("there is no agent {pod}"))?;
+    if !request.with_release
+        && let Some(edits) = class.code.edits().await
+    {
+        bail!(
+            "the code has changed ({edits}), and a resync restarts the copies. Undo the edit, or run decree resync with \
+             --with-release."
+        );
+    }
     let (_, sharing) = state_sharing(declared, Some(request.clone()));
     configuration.set_sharing(class.launch, class.agents, Some(sharing))?;
     if request.with_release {

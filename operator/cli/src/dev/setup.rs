@@ -1,10 +1,13 @@
 //! The steps of `decree dev` before any process starts.
 
 use anyhow::{Context, Result};
+use decree_crds::engine::agents::OnDivergence;
+use decree_crds::engine::rollout::Strategy;
 use tokio::net::TcpListener;
 
 use super::agent::Agent;
 use super::class::Class;
+use super::code::Code;
 use super::configuration::{Configuration, Launch};
 use super::correction::CommandLine;
 use super::import::Export;
@@ -33,16 +36,14 @@ pub(super) async fn listen(spec: &mut LocalSpec, options: &Options) -> Result<Ve
     Ok(listeners)
 }
 
-/// Opens the state directory, and completes `spec` with what earlier runs have chosen.
+/// Opens the state directory, and gives `spec` the names of its log.
 pub(super) fn open_state(
     spec: &mut LocalSpec,
     options: &Options,
     export: Option<&Export>,
-    line: &CommandLine,
     ports: &mut Ports,
 ) -> Result<StateDir> {
-    let imported = export.map(|export| &export.summary);
-    let mut state = StateDir::open(options, spec, imported, ports)?;
+    let state = StateDir::open(options, spec, export.map(|export| &export.summary), ports)?;
     let ignore_files = build_context::exclude(&std::env::current_dir()?, &options.state_dir.canonicalize()?);
     let ignore_files = ignore_files.context(
         "cannot list the state directory in .dockerignore, so an image would get the log. Pass a --state-dir outside this \
@@ -55,10 +56,21 @@ pub(super) fn open_state(
         spec.notices.push("requests reach the application from 127.0.0.6. If it reads X-Forwarded-*, let it trust that proxy".into());
     }
     process_checks::ensure_resumable(&state, &options.allow_shared)?;
+    spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
+    Ok(state)
+}
+
+/// Records the run in the state directory, and completes `spec` with what earlier runs have chosen.
+pub(super) fn start_run(
+    spec: &mut LocalSpec,
+    options: &Options,
+    export: Option<&Export>,
+    line: &CommandLine,
+    state: &mut StateDir,
+) -> Result<()> {
     last_run::save(&options.state_dir, &line.flags)?;
     spec.notices.extend(state.start_run(&options.skip)?);
-    spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
-    generator::inherit(&mut spec.engine, &state, imported);
+    generator::inherit(&mut spec.engine, state, export.map(|export| &export.summary));
     state.save_spec(&portable::spec(&spec.engine))?;
     spec.compare_files(state.saved.defaults.compare_files || options.state_in_dir);
     let hook_warnings = hook::warnings(spec);
@@ -67,7 +79,8 @@ pub(super) fn open_state(
         spec.default_to_read_your_writes();
     }
     subscriptions::pause(spec, &state.saved);
-    Ok(state)
+    spec.set_default_strategy(Strategy::Handover);
+    Ok(())
 }
 
 /// Renders the sidecars' configuration, and writes it to the agents' directories.
@@ -78,6 +91,12 @@ pub(super) fn configure(
     agents: &[Agent],
     upstreams: &[LocalUpstream],
 ) -> Result<Configuration> {
+    if options.check_replay {
+        // A copy that halts could not be asked how its responses differ.
+        for class in &mut spec.engine.spec.agents {
+            class.app.on_divergence = Some(OnDivergence::Report);
+        }
+    }
     let mut configuration = Configuration::render(spec, &state.saved, agents, upstreams)?;
     if state.saved.import.is_none() {
         configuration.await_first_copies(&spec.engine.spec);
@@ -102,19 +121,17 @@ fn enable_reordering(launch: &Launch, agents: &[Agent]) -> Option<String> {
     })
 }
 
-/// Groups the agents by class. Those of a class with handovers start as `revision`.
+/// Groups the agents by class, and gives those of a class with handovers their revision.
 pub(super) fn classes<'a>(
     configuration: &'a Configuration,
+    code: &'a Code,
     agents: &'a [Agent],
     listeners: &[TcpListener],
-    revision: Option<u64>,
 ) -> Result<Vec<Class<'a>>> {
     let mut classes = Vec::new();
-    for (launch, listener) in configuration.launches.iter().zip(listeners) {
-        let class = Class::new(launch, agents, listener.local_addr()?);
-        if launch.rollout.is_some()
-            && let Some(revision) = revision
-        {
+    for ((launch, code), listener) in configuration.launches.iter().zip(&code.classes).zip(listeners) {
+        let class = Class::new(launch, code, agents, listener.local_addr()?);
+        if let Some(revision) = code.revision.get() {
             handover::prepare(&class, configuration, revision)?;
         }
         classes.push(class);

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::authorize::Authorize;
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
+use decree_crds::engine::rollout::Strategy;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine};
 use decree_operator::model::credentials::{Data, Secrets};
 use decree_operator::model::secrets;
@@ -21,7 +22,7 @@ use super::{implied, overrides, upstream_flags};
 use crate::manifest::portable::UNREACHABLE_URL;
 use crate::manifest::{self, ENGINE, GROUP, Object, SECRET};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct LocalSpec {
     pub(super) engine: DecisionEngine,
     /// One for each of the engine's classes, in the same order.
@@ -35,12 +36,12 @@ pub(super) struct LocalSpec {
 }
 
 /// What the command line says about a class, in place of a Deployment and a Service.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct LocalClass {
     pub(super) name: String,
     pub(super) program: Program,
     pub(super) copies: u8,
-    /// The copies, and the spare that an only copy needs for a handover.
+    /// The copies, and the spare that an only copy needs with `strategy: Handover`.
     pub(super) agents: u8,
     pub(super) listen: String,
     /// Whether a manifest says when the files are compared, and no flag overrides that.
@@ -158,6 +159,19 @@ impl LocalSpec {
     pub(super) fn default_to_read_your_writes(&mut self) {
         for replicate in self.engine.spec.agents.iter_mut().flat_map(|agent| &mut agent.replicate) {
             replicate.read_your_writes.get_or_insert(true);
+        }
+    }
+
+    /// Gives each class without a strategy one, so that the sidecars need not know its code. `with_snapshots` is for a
+    /// class that has a snapshot of its state. Call it after the spec is stored, which keeps this out of exports.
+    pub(super) fn set_default_strategy(&mut self, with_snapshots: Strategy) {
+        for agent in self.engine.spec.agents.iter_mut().filter(|agent| agent.follows_code()) {
+            let strategy = if agent.hands_over() { with_snapshots } else { Strategy::Replay };
+            let rollout = agent.rollout.get_or_insert_default();
+            rollout.strategy = Some(strategy);
+            // These name parts of a pod template.
+            rollout.ignore.clear();
+            rollout.revision = None;
         }
     }
 

@@ -4,6 +4,7 @@
 //!   decree.json      the group's identity, peer ports, export, skipped commands and accepted differences
 //!   progress.json    how far each agent got, which decides on --skip
 //!   revision.json    the number of the last revision that was started
+//!   code.json        the code that applied each class's commands, and what to do when it changes
 //!   resync.json      a request of `decree resync` that the run has not taken yet
 //!   shared.json      the data files that the copies have shared, which forbid a replay
 //!   spec.json        the part of the engine's spec that an export carries
@@ -30,6 +31,7 @@ use super::options::Options;
 use super::ports::Ports;
 use super::progress::Progress;
 use super::spec::LocalSpec;
+use crate::util::input::read_json;
 
 mod migrate;
 #[cfg(test)]
@@ -214,21 +216,28 @@ impl StateDir {
             .with_context(|| format!("cannot write {PROGRESS}"))
     }
 
+    /// Accepts that a replay differs from the history, as far as earlier runs have applied it.
+    pub(super) fn accept_replay_so_far(&mut self) -> Result<()> {
+        self.saved.accepted_replay = self.saved.accepted_replay.max(self.progress.get_mut().furthest());
+        write(&self.root, SAVED, &self.saved).with_context(|| format!("cannot write {SAVED}"))
+    }
+
+    /// The highest number that a revision on this log has had, or 0.
+    pub(super) fn last_revision(&self) -> Result<u64> {
+        let path = self.root.join(REVISION);
+        let Some(saved) = read_json::<SavedRevision>(&path)? else { return Ok(0) };
+        ensure!(saved.format == REVISION_FORMAT, "another version of decree wrote {}", path.display());
+        Ok(saved.last)
+    }
+
     /// A number that no revision on this log has had.
     pub(super) fn next_revision(&self) -> Result<u64> {
         let next = || {
-            let mut saved = match fs::read(self.root.join(REVISION)) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    SavedRevision { format: REVISION_FORMAT, last: 0 }
-                }
-                bytes => serde_json::from_slice(&bytes?)?,
-            };
-            ensure!(saved.format == REVISION_FORMAT, "another version of decree wrote it");
-            saved.last = saved.last.saturating_add(1);
-            write(&self.root, REVISION, &saved)?;
+            let last = self.last_revision()?.saturating_add(1);
+            write(&self.root, REVISION, &SavedRevision { format: REVISION_FORMAT, last })?;
             // With a repeated number, new code would replay the commands of the old.
             File::open(&self.root)?.sync_all()?;
-            anyhow::Ok(saved.last)
+            anyhow::Ok(last)
         };
         next().with_context(|| format!("cannot update {}", self.root.join(REVISION).display()))
     }
@@ -252,6 +261,10 @@ impl StateDir {
         files.insert(file.to_owned());
         let saved = SavedShared { format: SHARED_FORMAT, id: self.saved.id.clone(), files };
         write(&self.root, SHARED, &saved).with_context(|| format!("cannot write {SHARED}"))
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
     }
 
     pub(super) fn agent_dir(&self, name: &str) -> PathBuf {

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::agent::{Agent, Duty};
+use super::code::ClassCode;
 use super::configuration::Launch;
 use super::options::Options;
 use super::process::{self, Process, TERMINATION_GRACE};
@@ -55,6 +56,9 @@ pub(super) struct Supervisor<'a> {
     exit: Option<&'a OnceCell<String>>,
     /// The addresses of the class's front and proxies.
     class_addresses: Vec<SocketAddr>,
+    /// If set, the application is restarted only with this code.
+    code: Option<&'a ClassCode>,
+    is_first_pod: Cell<bool>,
 }
 
 impl<'a> Supervisor<'a> {
@@ -67,11 +71,17 @@ impl<'a> Supervisor<'a> {
             backoff: restart_delays().into(),
             exit: None,
             class_addresses: Vec::new(),
+            code: None,
+            is_first_pod: true.into(),
         }
     }
 
     pub(super) fn with_class_addresses(self, class_addresses: Vec<SocketAddr>) -> Self {
         Self { class_addresses, ..self }
+    }
+
+    pub(super) fn with_code(self, code: &'a ClassCode) -> Self {
+        Self { code: Some(code), ..self }
     }
 
     /// When the application ends, its sidecar keeps running and `exit` says why. The sidecar's exit is an error.
@@ -150,6 +160,7 @@ impl<'a> Supervisor<'a> {
     ) -> Result<()> {
         let name = &self.agent.name;
         let files = self.agent.files_dir();
+        let mut is_restart = !self.is_first_pod.replace(false);
         if self.agent.is_spare() {
             pod.cancelled().await;
         } else if self.launch.has_volume {
@@ -163,6 +174,10 @@ impl<'a> Supervisor<'a> {
         }
         while !pod.is_cancelled() {
             self.agent.ensure_may_replay()?;
+            if std::mem::replace(&mut is_restart, true) && self.has_edited_code().await {
+                pod.cancelled().await;
+                break;
+            }
             let started = Instant::now();
             remove_dir(&self.agent.temporary_dir())?;
             std::fs::create_dir(self.agent.temporary_dir())?;
@@ -195,11 +210,6 @@ impl<'a> Supervisor<'a> {
                 break;
             }
             console::announce(&format!("{name}: the application {cause}; restarting and rebuilding it"));
-            if let Some(revision) = &*self.agent.revision.borrow() {
-                console::announce(&format!(
-                    "{name} runs the code now on disk as revision {revision}. If you have edited it, send SIGHUP."
-                ));
-            }
             if started.elapsed() > MAX_BACKOFF {
                 self.backoff.replace(restart_delays());
             }
@@ -212,6 +222,14 @@ impl<'a> Supervisor<'a> {
             std::fs::create_dir(&files)?;
         }
         Ok(())
+    }
+
+    /// If so, the run is about to end. Only a candidate is meant to run other code than the class's.
+    async fn has_edited_code(&self) -> bool {
+        match self.code {
+            Some(code) if self.agent.duty.get() == Duty::Copy => code.restart_if_edited(self.agent).await,
+            _ => false,
+        }
     }
 
     /// Waits until the application must be restarted, and returns why.

@@ -39,6 +39,11 @@ impl Writable {
         )
     }
 
+    /// The files that are no state of any copy.
+    pub(super) fn of_project(project: &Path, allowed: &[PathBuf]) -> Result<Self> {
+        Self::of_paths(&[], allowed, project, None)
+    }
+
     fn of_paths(own: &[PathBuf], allowed: &[PathBuf], project: &Path, home: Option<&Path>) -> Result<Self> {
         let literal = |path: &Path| {
             let resolved = path.canonicalize().or_else(|_| std::path::absolute(path));

@@ -19,6 +19,7 @@ const HTTP: &str = "snapshot: {http: {save: /state, load: /restore}}";
 const VOLUME: &str = "snapshot: {volume: {name: data}}";
 const REPLICATE: &str = "replicate: {rules: [{methods: [POST], pathPrefix: /pay}]}";
 const HANDOVER: &str = "rollout: {strategy: Handover}";
+const REPLAY: &str = "rollout: {strategy: Replay}";
 const CLASSES: [&str; 2] = ["a", "b"];
 
 /// A manifest, the application's code and a state directory.
@@ -160,7 +161,7 @@ fn the_old_copies_keep_serving_if_the_new_code_does_not_start_or_load() {
 #[test]
 #[ignore = "needs Python: cargo verify"]
 fn an_only_copy_with_a_volume_gets_handovers_on_its_existing_log() {
-    let project = Project::new(&[&[REPLICATE, VOLUME]]);
+    let project = Project::new(&[&[REPLICATE, VOLUME, REPLAY]]);
     let mut client = Client::new("/pay");
     client.pay(&project.start(&["--agents=1"]));
     let session = project.start(&["--agents=1", "--handover"]);
@@ -235,7 +236,7 @@ fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
 #[test]
 #[ignore = "needs Python: cargo verify"]
 fn the_advised_acceptance_also_covers_the_commands_that_arrive_before_the_next_attempt() {
-    let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE]]);
+    let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE, REPLAY]]);
     let mut client = Client::new("/pay");
     let session = project.crash_and_lower_limit(&mut client);
     let position = wait_position(&session, "run decree dev again with --accept-replay ");

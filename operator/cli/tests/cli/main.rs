@@ -11,6 +11,7 @@ mod dev;
 mod dev_advice;
 mod dev_browsers;
 mod dev_classes;
+mod dev_code;
 mod dev_direct_calls;
 mod dev_divergence;
 mod dev_errors;

@@ -62,6 +62,9 @@ pub(in crate::dev) async fn check(
         agents.iter().all(|agent| *agent.revision.borrow() == revision),
         "the last handover did not complete, so a fresh copy would run other code than the live ones"
     );
+    if let Some(edits) = class.code.edits().await {
+        bail!("the code has changed ({edits}), so a fresh copy would run other code than the live ones");
+    }
     let name = &fresh.name;
     let patience = start_timeout + STALL_TIMEOUT;
     let check = Check { class, configuration, fresh, ready_at: *ready_at, patience };

@@ -20,6 +20,9 @@ pub(in crate::dev) async fn save(classes: &[Class<'_>]) {
 }
 
 async fn save_class(class: &Class<'_>) {
+    if !has_majority(class) {
+        return;
+    }
     let claimed = class.wait(CLAIM_TIMEOUT, |all| latest_report(all)?.active.revision.clone()).await;
     if claimed.is_none() || !has_role(&class.statuses.borrow(), Role::Active) {
         return;
@@ -32,17 +35,24 @@ async fn save_class(class: &Class<'_>) {
         join_all(copies.map(|agent| async move { request_drain(&agent.socket(), limit).await })).await;
         sleep(STATUS_DELAY).await;
     };
+    let ended = |all: &Statuses| (is_saved(all) || !has_majority(class)).then(|| is_saved(all));
     let saved = tokio::select! {
-        saved = class.wait(limit, |all| is_saved(all).then_some(())) => saved,
+        saved = class.wait(limit, ended) => saved,
         () = drain => None,
     };
-    class.announce(match saved {
-        Some(()) => "saved the snapshot",
-        None => {
-            "no snapshot was saved, so the next run replays the last commands. Start it with the same code, and send \
-             SIGHUP after you edit."
-        }
+    class.code.has_final_snapshot.set(saved == Some(true));
+    class.announce(if saved == Some(true) {
+        "saved the snapshot"
+    } else {
+        "no snapshot was saved, so the next run replays the last commands. Start it with the same code, and send \
+         SIGHUP after you edit."
     });
+}
+
+/// Whether enough applications run to agree on a state.
+fn has_majority(class: &Class<'_>) -> bool {
+    let copies = || class.agents.iter().filter(|agent| !agent.is_spare());
+    copies().filter(|agent| !agent.is_starting.get()).count() * 2 > copies().count()
 }
 
 fn has_role(statuses: &Statuses, role: Role) -> bool {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use decree_crds::engine::rollout::Strategy;
 use decree_operator::model::reasons::{self, Trait};
 use decree_wire::document::backtest::LiveCalls;
 use decree_wire::entropy::EntropyKey;
@@ -90,6 +91,7 @@ impl Subject {
         state.saved.id = LOG_ID.into();
         spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
         generator::inherit(&mut spec.engine, &state, Some(&backtest.export.summary));
+        spec.set_default_strategy(Strategy::Replay);
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
         for agent in &mut agents {
             agent.name = name.into();
