@@ -160,6 +160,8 @@ pub struct Class {
     pub skips: bool,
     /// Whether an agent that differs from a majority of the class is evicted.
     pub rebuilds_diverged: bool,
+    /// Whether it has a snapshot source and no strategy. [`Self::settings`] lack those handovers, which depend on the log.
+    pub hands_over_by_default: bool,
     /// A periodic check of the application's state.
     pub state_check: Option<StateCheck>,
     /// Settings of the replicating proxy.
@@ -260,6 +262,7 @@ pub(crate) fn example() -> Engine {
             isolates_by_default: true,
             skips: false,
             rebuilds_diverged: false,
+            hands_over_by_default: false,
             batch: None,
             state_check: None,
             proxy: Proxy::default(),

@@ -170,7 +170,7 @@ pub fn remedy(EngineName { namespace, name }: &EngineName, position: Position) -
 
 fn trouble(engine: &EngineName, class: &Class, delivery: &InDoubtDelivery, times: u32) -> Trouble {
     // These pods have no known state to hand over, and keep another revision from replaying.
-    let release = if class.settings.extensions.handover {
+    let release = if class.settings.extensions.handover || class.hands_over_by_default {
         "release a fix with rollout.strategy: Replay"
     } else {
         "fix it"

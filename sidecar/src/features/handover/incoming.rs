@@ -264,7 +264,8 @@ pub(super) async fn finish_replay(
     begin: Position,
 ) -> Result<(), Halt> {
     let has_ended = |view: &View| view.open(begin).is_none();
-    while let Some(what) = replica.difference_up_to(begin) {
+    let is_strict = handover.view().revisions.follows_code();
+    while let Some(what) = replica.difference_up_to(begin, is_strict) {
         let trouble = messages::replay_differs(&handover.view(), &what, replica.engine(), begin);
         replica.set_halted(Some(trouble));
         if timeout(POLL_INTERVAL, handover.wait(has_ended)).await.is_ok() {

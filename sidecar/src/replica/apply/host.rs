@@ -132,8 +132,8 @@ impl Incoming for ReplicaHost<'_> {
         self.pipeline.checkpointer.set_start_head(head);
     }
 
-    fn difference_up_to(&self, last: Position) -> Option<String> {
-        self.pipeline.checks.replay.difference_up_to(last)
+    fn difference_up_to(&self, last: Position, is_strict: bool) -> Option<String> {
+        self.pipeline.checks.replay.difference_up_to(last, is_strict)
     }
 
     fn set_inactive(&self, trouble: Option<Trouble>) {

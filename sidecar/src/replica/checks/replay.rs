@@ -488,8 +488,8 @@ impl ReplayCheck {
     }
 
     /// A clause that describes how the replay up to `last` differed from the history, or could not be compared with it,
-    /// unless that is accepted.
-    pub(crate) fn difference_up_to(&self, last: Position) -> Option<String> {
+    /// unless that is accepted. With `is_strict`, equal responses are not enough either.
+    pub(crate) fn difference_up_to(&self, last: Position, is_strict: bool) -> Option<String> {
         let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
         let differs = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
         // An acceptance also holds for a later attempt. The commands that have arrived since, for example from a
@@ -500,11 +500,13 @@ impl ReplayCheck {
         let is_suspect = self.findings.lock().suspicion.is_some() && !is_accepted(last);
         let unconfirmed = self.last_delivered.filter(|last| Some(*last) > self.history.read().confirmed());
         let unknown = unconfirmed.or(self.last_uncompared).filter(|position| !is_accepted(*position));
+        let is_unproven = is_strict && self.last_delivered.is_some() && !is_accepted(last);
         (self.first_unaccepted().map(str::to_owned))
             .or(differs.map(|position| format!("a response differs at or before position {position}")))
             .or(is_suspect.then(|| "a recorded call or a streamed response differs".into()))
             .or(unknown
                 .map(|position| format!("the history has no digest of the response at position {position}")))
+            .or(is_unproven.then(|| "their responses are equal, but the state may not be".into()))
     }
 
     fn restored(&self) -> Option<Restored> {

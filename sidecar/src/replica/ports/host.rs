@@ -72,8 +72,9 @@ pub(crate) trait Incoming: Saving {
     /// Makes the entries before `head` count as a replay, and no others.
     fn set_start_head(&self, head: Position);
 
-    /// A clause that describes how the replay up to `last` differed from the history, unless that is accepted.
-    fn difference_up_to(&self, last: Position) -> Option<String>;
+    /// A clause that describes how the replay up to `last` differed from the history, unless that is accepted. With
+    /// `is_strict`, any replayed command counts, because it may have changed the state in a way that no response shows.
+    fn difference_up_to(&self, last: Position, is_strict: bool) -> Option<String>;
 
     /// Reports why the agent applies no commands, or with `None` that it is active.
     fn set_inactive(&self, trouble: Option<Trouble>);

@@ -3,6 +3,7 @@
 use decree_wire::code::{CODE_VARIABLE, Code, CodeSettings};
 
 use super::*;
+use crate::wait::until_some;
 
 fn code(image: &str, log_level: &str) -> Code {
     let parts = [("image", image), ("variable LOG_LEVEL", log_level)];
@@ -87,8 +88,7 @@ fn any_code_may_start_before_the_first_command() {
     stores.until_equal();
 }
 
-#[test]
-fn a_restart_only_renames_the_revision_and_other_code_takes_over() {
+fn handing_over() -> Stores {
     let mut stores = prepare(|document| {
         let class = static_group(document).settings.classes.get_mut("a").unwrap();
         class.extensions.code = Some(Box::new(settings(None)));
@@ -96,7 +96,38 @@ fn a_restart_only_renames_the_revision_and_other_code_takes_over() {
     for n in 0..3 {
         stores.set_code(n, "old", &code("v1", "info"));
     }
-    let mut stores = stores.claimed();
+    stores.claimed()
+}
+
+#[test]
+fn without_a_final_snapshot_other_code_halts_although_its_responses_are_equal() {
+    let mut stores = handing_over();
+    let position = stores.send(0, "POST", "a", "a", "x").position();
+    stores.expected.insert("a".into(), "x".into());
+    until_noted(&stores.members.all[0], "agreement", position);
+    for n in 0..3 {
+        stores.set_code(n, "new", &code("v2", "info"));
+    }
+    stores.members.kill();
+    stores.want("new", 2);
+    stores.restart_pods();
+    let message = until_some("a member halts", || {
+        stores.heal();
+        stores.members.all.iter().find_map(|member| member.trouble("HistoryMismatch"))
+    });
+    assert!(
+        message.contains("their responses are equal") && !(0..3).any(|n| stores.is_ready(n)),
+        "{message}"
+    );
+
+    let accepted: u64 = message.rsplit('=').next().unwrap().parse().unwrap();
+    stores.members.extend("acceptReplay", json!(accepted));
+    stores.until_equal();
+}
+
+#[test]
+fn a_restart_only_renames_the_revision_and_other_code_takes_over() {
+    let mut stores = handing_over();
     stores.write(3);
 
     stores.want("restarted", 2);
