@@ -36,11 +36,6 @@ impl LogView<'_> {
         self.settings().is_some()
     }
 
-    /// Whether the log has a capability at the replica's position.
-    pub(crate) fn has(&self, capability: LogCapability) -> bool {
-        self.settings().is_some_and(|settings| settings.log.has(capability))
-    }
-
     /// Whether the class's commands may overlap at the replica's position.
     pub(crate) fn has_keys(&self) -> bool {
         self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())

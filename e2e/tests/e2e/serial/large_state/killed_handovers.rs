@@ -89,7 +89,7 @@ fn run(backend: Backend) -> Result<()> {
                     release_with_kill(namespace, release, step, kills_new)
                         .with_context(|| format!("release {release}, killed at {step:?}"))?;
                 }
-                Ok(())
+                anyhow::Ok(())
             })?;
             join(writer)?
         })?;
