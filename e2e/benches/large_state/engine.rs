@@ -16,6 +16,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(900);
 /// Pacing can put an hour between two snapshots.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600).saturating_add(TIMEOUT);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MIGRATION: &str = "migration";
 /// The sidecars are idle once they use less than a quarter of a core for this long.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
@@ -27,17 +28,39 @@ pub(crate) struct Engine {
 impl Engine {
     pub(crate) fn start(decree: &Path, template: &Path, manifest: &Value, verbose: bool) -> Result<Self> {
         let files = tempfile::tempdir()?;
-        let paths = [files.path().join("engine.json"), std::env::current_exe()?, template.to_owned()];
-        let [file, program, template] = paths.map(|path| path.display().to_string());
+        let paths = [
+            files.path().join("engine.json"),
+            std::env::current_exe()?,
+            template.to_owned(),
+            files.path().join(MIGRATION),
+        ];
+        let [file, program, template, migration] = paths.map(|path| path.display().to_string());
         fs::write(&file, manifest.to_string())?;
         let timeout = format!("--start-timeout={}", TIMEOUT.as_secs());
-        let arguments = ["-f", &file, &timeout, "--", &program, "--serve", "{port}", "--template", &template];
+        let arguments = [
+            "-f",
+            &file,
+            &timeout,
+            "--",
+            &program,
+            "--serve",
+            "{port}",
+            "--template",
+            &template,
+            "--migration",
+            &migration,
+        ];
         let mut session = Session::spawn(decree, &files.path().join("state"), &arguments, verbose)?;
         wait::until("decree dev to start", TIMEOUT, || {
             let has_exited = session.process.try_wait()?.is_some();
             Ok((has_exited || session.output().contains("ready on ")).then_some(()))
         })?;
         Ok(Self { session: session.ready()?, files })
+    }
+
+    /// Applications that start once this file exists migrate their database.
+    pub(crate) fn migration(&self) -> PathBuf {
+        self.files.path().join(MIGRATION)
     }
 
     pub(crate) fn directory(&self, agent: &Agent) -> PathBuf {

@@ -46,9 +46,8 @@ struct Arguments {
     /// and cgroup v1
     #[arg(long)]
     limited: bool,
-    /// Skip the snapshot cycles and the restart
-    #[arg(long)]
-    only_handover: bool,
+    #[command(flatten)]
+    handover: HandoverArguments,
     /// Keep the initial databases in this directory, and reuse them
     #[arg(long, value_name = "DIR")]
     templates: Option<PathBuf>,
@@ -60,6 +59,19 @@ struct Arguments {
     /// The application's initial database
     #[arg(long, hide = true)]
     template: Option<PathBuf>,
+    /// The application migrates its database once this file exists
+    #[arg(long, hide = true)]
+    migration: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct HandoverArguments {
+    /// Skip the snapshot cycles and the restart
+    #[arg(long)]
+    only_handover: bool,
+    /// Make the new revision add a column, and checkpoint that into the main file
+    #[arg(long)]
+    migrate: bool,
 }
 
 fn main() -> Result<()> {
@@ -68,6 +80,9 @@ fn main() -> Result<()> {
         let database = Path::new(&std::env::var("DECREE_DIR")?).join("app.db");
         if !database.exists() {
             fs::copy(template, &database)?;
+        }
+        if arguments.migration.is_some_and(|path| path.exists()) {
+            migrate(&database)?;
         }
         return application::serve("127.0.0.1", port, &database);
     }
@@ -82,12 +97,22 @@ fn main() -> Result<()> {
             let manifest = engine::manifest(arguments.every_commands, arguments.pin_sqlite);
             let mut limits = arguments.limited.then(Limits::default);
             let engine = Engine::start(&build.program, &template, &manifest, arguments.verbose)?;
-            measure(&engine, workload, arguments.only_handover, limits.as_mut(), &mut figures)
+            measure(&engine, workload, arguments.handover, limits.as_mut(), &mut figures)
                 .with_context(|| engine.session.output())?;
             columns.push(figures);
         }
     }
     figures::print_table(&columns);
+    Ok(())
+}
+
+/// Runs as a separate tool would. Closing the only connection checkpoints the WAL.
+fn migrate(path: &Path) -> Result<()> {
+    let database = rusqlite::Connection::open(path)?;
+    if database.query_row("PRAGMA user_version", [], |row| row.get::<_, u32>(0))? == 0 {
+        database
+            .execute_batch("BEGIN; ALTER TABLE decisions ADD COLUMN note; PRAGMA user_version = 1; COMMIT")?;
+    }
     Ok(())
 }
 
@@ -105,7 +130,7 @@ fn template(directory: &Path, mebibytes: u64) -> Result<PathBuf> {
 fn measure(
     engine: &Engine,
     workload: Workload,
-    only_handover: bool,
+    handover: HandoverArguments,
     mut limits: Option<&mut Limits>,
     figures: &mut Figures,
 ) -> Result<()> {
@@ -118,13 +143,16 @@ fn measure(
         // The first two snapshots are whole ones.
         engine.take_snapshot()?;
         engine.take_snapshot()?;
-        if !only_handover {
+        if !handover.only_handover {
             engine.wait_until_idle()?;
             engine.without_comparisons(|| load::measure_cycles(engine, workload, figures))?;
             engine.wait_until_idle()?;
             restart::measure(engine, figures)?;
         }
         engine.wait_until_idle()?;
+        if handover.migrate {
+            fs::write(engine.migration(), "")?;
+        }
         load::measure_handover(engine, figures)
     })
 }
