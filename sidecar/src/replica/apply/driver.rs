@@ -210,6 +210,8 @@ impl<'a> Driver<'a> {
                 self.pipeline.checkpointer.publish_early(position, ApplyResult::Duplicate(of))?;
             }
             Effect::Skip(position) => {
+                let end = self.context.state.status.progress().end.unwrap_or_default();
+                self.pipeline.checks.peers.skip(position, end.max(self.read_to));
                 self.pipeline.checkpointer.skip(position)?;
                 self.pipeline.dispatcher.failures.clear_attempts(position);
             }

@@ -6,6 +6,7 @@
 //! Heartbeats reach only the operator, so an agent also appends each new state hash for the other agents to compare.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,6 +71,9 @@ struct Instance {
     resumed_digest: Option<u32>,
     /// Where the previous sidecar process left this instance. Its state hashes up to there survive only as votes in the log.
     resumed_at: Option<Position>,
+    /// From a skipped command to the log's end at that skip. A vote in there may be from an agent that had
+    /// applied such a command, and has been deleted since.
+    before_skips: Range<Position>,
     /// The dispute in the journal, and since when this process has known of one.
     dispute: Option<Dispute>,
     disputed_since: Option<Instant>,
@@ -202,7 +206,9 @@ impl Observer for PeerCheck {
         if agent != self.agent {
             instance.must_reply |= asks;
             instance.witnesses.heard(agent);
-            let can_dispute = is_live || self.counts_replayed_votes;
+            let predates_skip =
+                [position, entry.position()].iter().all(|at| instance.before_skips.contains(at));
+            let can_dispute = (is_live || self.counts_replayed_votes) && !predates_skip;
             let cast = PeerVote { vote, standing: check.map(|check| check.standing), can_dispute };
             instance.compare(agent, position, &cast);
             if cast.vote.has_state() {
@@ -271,6 +277,13 @@ impl PeerCheck {
     pub(crate) fn ignore_earlier_votes(&mut self) {
         self.instance.timeline = Timeline::default();
         self.instance.resumed_at = None;
+    }
+
+    /// Notes that the replica skips `command` while the log ends before `end`.
+    pub(crate) fn skip(&mut self, command: Position, end: Position) {
+        let earlier = &self.instance.before_skips;
+        let first = if earlier.contains(&command) { earlier.start } else { command };
+        self.instance.before_skips = first..end;
     }
 
     /// Notes that the state after the last entry is being hashed.
