@@ -128,6 +128,8 @@ fn a_replay_with_another_request_halts_before_an_unfinished_command_until_the_ed
     let answers = class.answers(0);
     assert!(answers.len() == 2 && answers.iter().all(|answer| answer.starts_with("200 ")), "{answers:?}");
 
+    assert_eq!(class.members.all[0].trouble("NotDeterministic"), None);
+
     // The same holds for the commands of a snapshot.
     class.snapshot();
     restart_with(&mut class, "another version");
@@ -159,7 +161,8 @@ fn a_call_that_a_serving_member_also_lacked_does_not_halt_a_replay() {
     class.members.all[2].start();
     until("the note", || exports::notes(&class.members.all[0], "unrecordedCalls") == [json!([position])]);
 
-    class.replace(2);
+    class.restart_app(2);
+    until("the replay", || class.answers(2).len() == 2);
     class.ask(2, "/without-prompt");
     assert!(class.members.all[2].is_ready() && class.members.all[2].trouble("NotDeterministic").is_some());
 }

@@ -187,7 +187,13 @@ impl ApplyLoop {
     async fn start_rebuild(&mut self, why: &str) -> Result<(), Halt> {
         // A replaced worker is not among these losses: it matched the log for as long as it ran.
         let is_lost = self.context.state.status.read().delivery.recorded.lost.is_some();
-        let matched_log = !is_lost && self.context.state.history.read().missing.trouble().is_none();
+        // The next instance may have the original code again, and must not be compared with a contradicted one.
+        let is_contradicted = self.pipeline.checks.replay.first_unaccepted().is_some();
+        if is_contradicted {
+            self.pipeline.checks.replay.forget_mismatch()?;
+        }
+        let matched_log =
+            !is_lost && !is_contradicted && self.context.state.history.read().missing.is_empty();
         self.pipeline.checkpointer.target_current_position();
         self.pipeline.dispatcher.start_rebuild().await;
         self.pipeline.start_over(matched_log)?;

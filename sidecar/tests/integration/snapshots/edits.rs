@@ -53,6 +53,7 @@ fn an_edited_member_halts_until_the_edit_is_undone() {
     stores.append_until_noted("b", "agreement");
     stores.edit(2, 0);
     stores.assert_serves(2, "c");
+    assert!(!stores.has_trouble(2, "NotDeterministic"));
 }
 
 #[test]
@@ -129,7 +130,11 @@ fn only_the_commands_after_the_raise_of_an_old_log_must_be_reproduced() {
         stores.members.all[2].start();
     };
     restart_with(&mut stores, "old");
-    until("it applies commands beside the others", || stores.has_trouble(2, "Disputed"));
+    until("the report", || stores.has_trouble(2, "NotDeterministic"));
+    let position = stores.append_until_noted("newer", "agreement");
+    until("it passes that agreement", || {
+        stores.members.all[2].status()["replica"]["position"].as_u64() > Some(position + 1)
+    });
     assert!(!stores.has_trouble(2, "HistoryMismatch"));
     restart_with(&mut stores, "new");
     stores.until_halted(2);
