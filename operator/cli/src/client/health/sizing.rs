@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::Agent as Class;
+use decree_wire::level::LogCapability;
 use decree_wire::rollout::Rollout;
 
 use super::finding::Finding;
@@ -16,10 +17,15 @@ use crate::util::output::size;
 const MARGIN: u32 = 2;
 /// Snapshots of blocks form two chains, each of which may be half dead. One more may be in progress.
 const MAX_BLOCK_COPIES: u64 = 5;
-/// Bytes of state per second of a handover's pause: for a volume that is read at 125 MiB/s, and for an export. See
-/// docs/benchmarks.md.
-const VOLUME_HANDOVER_RATE: u64 = 12 << 20;
+/// Bytes of state per second of a handover's pause, for a volume that is read at 125 MiB/s. See the sizing table.
+const VOLUME_HANDOVER_RATE: u64 = 50 << 20;
+/// The same with a pin, if a migration makes the new pod read the database.
+const PINNED_HANDOVER_RATE: u64 = 100 << 20;
+/// The same if no old pod prepares the handover.
+const UNPREPARED_HANDOVER_RATE: u64 = 12 << 20;
 const EXPORT_HANDOVER_RATE: u64 = 25 << 20;
+/// The size from which a volume's handover is prepared.
+const MIN_PREPARED_BYTES: u64 = 16 << 20;
 /// The space that the kept copy of a volume leaves free.
 const COPY_RESERVE: u64 = 384 << 20;
 const LONG_PAUSE: Duration = Duration::from_secs(1);
@@ -28,7 +34,7 @@ const SIZING_TABLE: &str = "docs/reference/limits.md#sizing";
 pub(super) fn check(engine: &DecisionEngine, agents: &[Agent]) -> Vec<Finding> {
     let classes = &engine.spec.agents;
     let volume = classes.iter().find_map(|class| check_volume(engine, class, agents));
-    let timeout = classes.iter().find_map(|class| check_timeout(class, agents));
+    let timeout = classes.iter().find_map(|class| check_timeout(engine, class, agents));
     let pause = classes.iter().find_map(|class| check_pause(class, agents));
     volume.into_iter().chain(timeout).chain(pause).collect()
 }
@@ -77,14 +83,22 @@ fn snapshot_space(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> O
     engine.spec.agents.iter().filter_map(space_of).reduce(u64::saturating_add)
 }
 
-fn check_timeout(class: &Class, agents: &[Agent]) -> Option<Finding> {
+fn check_timeout(engine: &DecisionEngine, class: &Class, agents: &[Agent]) -> Option<Finding> {
     let default = Duration::from_millis(Rollout::default().timeout_ms);
-    let timeout = class.handover()?.timeout.map_or(default, Duration::from);
+    if !class.hands_over() {
+        return None;
+    }
+    let timeout = class.rollout.as_ref().and_then(|rollout| rollout.timeout).map_or(default, Duration::from);
     let state = state_size(class, agents).or_else(|| compressed_size(class, agents))?;
-    let rate = if class.has_volume() { VOLUME_HANDOVER_RATE } else { EXPORT_HANDOVER_RATE };
-    // A slow disk or bucket affects every agent. One agent's slow save may be long past.
-    let save_ms = reports(class, agents).filter_map(|(_, report)| report.save_ms).min().unwrap_or(0);
-    let pause = Duration::from_secs(state / rate).max(Duration::from_millis(save_ms));
+    let pause = if class.has_volume() && state >= MIN_PREPARED_BYTES && prepares_handovers(engine) {
+        let rate = if class.pins_sqlite() { PINNED_HANDOVER_RATE } else { VOLUME_HANDOVER_RATE };
+        Duration::from_secs(state / rate)
+    } else {
+        let rate = if class.has_volume() { UNPREPARED_HANDOVER_RATE } else { EXPORT_HANDOVER_RATE };
+        // A slow disk or bucket affects every agent. One agent's slow save may be long past.
+        let save_ms = reports(class, agents).filter_map(|(_, report)| report.save_ms).min().unwrap_or(0);
+        Duration::from_secs(state / rate).max(Duration::from_millis(save_ms))
+    };
     let advised = pause * MARGIN;
     (advised > timeout).then(|| {
         Finding::warning(
@@ -98,6 +112,16 @@ fn check_timeout(class: &Class, agents: &[Agent]) -> Option<Finding> {
             format!("Set the class's rollout.timeout to more than {advised:.0?}. See {SIZING_TABLE}."),
         )
     })
+}
+
+/// A log without settings is going to start at the newest level.
+fn prepares_handovers(engine: &DecisionEngine) -> bool {
+    let settings = engine.status.as_ref().and_then(|status| {
+        let of_group = status.log.as_ref().and_then(|log| log.settings.as_ref());
+        of_group.or_else(|| status.topic.as_ref()?.settings.as_ref())
+    });
+    let first_level = i64::from(LogCapability::PreparedHandovers.first_level());
+    settings.is_none_or(|settings| settings.level >= Some(first_level))
 }
 
 fn check_pause(class: &Class, agents: &[Agent]) -> Option<Finding> {
@@ -233,10 +257,27 @@ mod tests {
     fn a_large_state_or_a_slow_save_is_reported_until_the_timeout_is_raised() {
         let with = |rollout: Value| engine(&json!({}), &rollout);
         assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &[agent("a", 500, 10_240, 5000)]), "");
-        for agents in [[agent("a", 1024, 1 << 20, 0)], [agent("a", 10, 1024, 70_000)]] {
+        for agents in [[agent("a", 5120, 1 << 20, 0)], [agent("a", 10, 1024, 70_000)]] {
             assert_eq!(reasons(&with(json!({"strategy": "Handover"})), &agents), "RolloutTimeoutShort");
             assert_eq!(reasons(&with(json!({"strategy": "Handover", "timeout": "10m"})), &agents), "");
-            assert_eq!(reasons(&with(Value::Null), &agents), "");
+            assert_eq!(reasons(&with(Value::Null), &agents), "RolloutTimeoutShort");
+            assert_eq!(reasons(&with(json!({"strategy": "Replay"})), &agents), "");
+        }
+    }
+
+    #[test]
+    fn the_predicted_pause_depends_on_the_pin_and_the_protocol_level() {
+        let predicted = |is_pinned: bool, level: u32| {
+            let mut engine = json!(engine(&json!({}), &json!({"timeout": "10s"})));
+            engine["spec"]["agents"][0]["snapshot"]["volume"]["pinSqlite"] = json!(is_pinned);
+            engine["status"] = json!({"log": {"settings": {"level": level}}});
+            check(&from_value(engine).unwrap(), &[agent("a", 1000, 1 << 20, 0)]).remove(0).message
+        };
+        for (is_pinned, level, pause) in
+            [(true, 23, "take 10s "), (false, 23, "take 20s "), (true, 22, "take 83s ")]
+        {
+            let message = predicted(is_pinned, level);
+            assert!(message.contains(pause), "{message}");
         }
     }
 }
