@@ -13,6 +13,7 @@ use super::*;
 use crate::snapshot::ignored::Ignored;
 use crate::snapshot::local::LocalStore;
 use crate::snapshot::part::Part;
+use crate::snapshot::preparation::LARGE_BYTES;
 use crate::snapshot::staging::StagingArea;
 use crate::snapshot::store::{Files, Listing, Store};
 use crate::snapshot::volume::Volume;
@@ -233,6 +234,22 @@ async fn a_damaged_old_pack_is_found_and_replaced_while_the_other_chain_restores
     class.save(5).await;
     assert_eq!(restore_all(snapshots).await, [5, 3, 1]);
     assert!(snapshots.troubles().is_empty());
+}
+
+#[tokio::test]
+async fn a_member_replaces_a_damaged_pack_of_a_large_state_before_an_origin_relies_on_it() {
+    let class = Class::new().await;
+    let folder = TempDir::new().unwrap();
+    let member = join(&class.agent, Snapshots::default(), folder.path(), None);
+    let first = class.save(1).await;
+    member.import(&first, &*class.bucket).await.unwrap();
+    overwrite(&folder.path().join("snapshots").join(&largest_part(&first).name), 99, b"damage");
+    class.save(2).await;
+    let mut third = class.save(3).await;
+    let AppState::Blocks(blocks) = &mut third.state else { unreachable!() };
+    blocks.length = LARGE_BYTES;
+    member.import(&third, &*class.bucket).await.unwrap();
+    assert_eq!(restore_all(&member).await, [3, 1]);
 }
 
 #[tokio::test]
