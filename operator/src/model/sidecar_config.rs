@@ -117,7 +117,7 @@ fn class(class: &spec::Class) -> Class {
         isolates_by_default: _,
         skips: _,
         rebuilds_diverged: _,
-        hands_over_by_default: _,
+        hands_over: _,
         state_check,
         proxy,
         settings: _,

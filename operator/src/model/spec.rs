@@ -160,8 +160,9 @@ pub struct Class {
     pub skips: bool,
     /// Whether an agent that differs from a majority of the class is evicted.
     pub rebuilds_diverged: bool,
-    /// Whether it has a snapshot source and no strategy. [`Self::settings`] lack those handovers, which depend on the log.
-    pub hands_over_by_default: bool,
+    /// Whether other code takes over by a handover. [`Self::settings`] say so only for the strategy `Handover`, because
+    /// the default depends on the log's level.
+    pub hands_over: bool,
     /// A periodic check of the application's state.
     pub state_check: Option<StateCheck>,
     /// Settings of the replicating proxy.
@@ -262,7 +263,7 @@ pub(crate) fn example() -> Engine {
             isolates_by_default: true,
             skips: false,
             rebuilds_diverged: false,
-            hands_over_by_default: false,
+            hands_over: false,
             batch: None,
             state_check: None,
             proxy: Proxy::default(),

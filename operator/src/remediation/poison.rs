@@ -170,11 +170,7 @@ pub fn remedy(EngineName { namespace, name }: &EngineName, position: Position) -
 
 fn trouble(engine: &EngineName, class: &Class, delivery: &InDoubtDelivery, times: u32) -> Trouble {
     // These pods have no known state to hand over, and keep another revision from replaying.
-    let release = if class.settings.extensions.handover || class.hands_over_by_default {
-        "release a fix with rollout.strategy: Replay"
-    } else {
-        "fix it"
-    };
+    let release = if class.hands_over { "release a fix with rollout.strategy: Replay" } else { "fix it" };
     let message = format!(
         "The application exited or disconnected on the command at position {} in successive pods \
          ({times} times), so class {} reached agents[].app.maxAttempts and is halted. Check the \

@@ -35,8 +35,6 @@ pub(crate) struct Rollouts<'a> {
     pub(crate) workloads: &'a Workloads,
     /// The request in the engine's annotation, even if it has taken effect.
     pub(crate) resync: Option<&'a Resync>,
-    /// The classes whose releases are handovers.
-    pub(crate) handovers: &'a [&'a str],
 }
 
 /// The pod's agent, if it is known to be inactive now.
@@ -72,7 +70,8 @@ impl<'a> Rollouts<'a> {
     ) -> Decision {
         let has_cause = |pod: &Pod| pod.uid().is_some_and(|uid| causes.contains_key(&uid));
         let (exempt, others): (Vec<_>, Vec<_>) = self.pods.iter().cloned().partition(|pod| {
-            inactive_agent(self.view, pod).is_some() || self.obstruction(pod).is_some() && !has_cause(pod)
+            inactive_agent(self.view, pod).is_some()
+                || self.obstruction(engine, pod).is_some() && !has_cause(pod)
         });
         let mut decision = evict::decide(engine, &others, &causes, history, now);
         if exempt.is_empty() {
@@ -81,7 +80,7 @@ impl<'a> Rollouts<'a> {
         for pod in &exempt {
             let Some((stateful, uid)) = self.workloads.stateful_pod(pod).zip(pod.uid()) else { continue };
             if stateful.is_parallel() {
-                if let Some(cause) = self.blocked_update(pod, &stateful)
+                if let Some(cause) = self.blocked_update(engine, pod, &stateful)
                     && self.is_next_in_stalled_set(&stateful)
                 {
                     causes.entry(uid).or_insert(cause);
@@ -90,7 +89,7 @@ impl<'a> Rollouts<'a> {
             }
             let requested = causes.remove(&uid);
             let is_futile = requested.is_none() && stateful.keeps_template();
-            let Some(cause) = requested.or_else(|| self.blocked_update(pod, &stateful)) else {
+            let Some(cause) = requested.or_else(|| self.blocked_update(engine, pod, &stateful)) else {
                 continue;
             };
             let hindrance =
@@ -111,7 +110,7 @@ impl<'a> Rollouts<'a> {
     }
 
     /// Why an active pod will not become ready, if its StatefulSet has a newer template and the class can do without it.
-    fn obstruction(self, pod: &Pod) -> Option<&'static str> {
+    fn obstruction(self, engine: &Engine, pod: &Pod) -> Option<&'static str> {
         let uid = pod.metadata.uid.as_ref()?;
         let agent = self.view.agents.get(uid)?;
         if pods::is_terminating(pod) || !self.workloads.stateful_pod(pod)?.is_outdated() {
@@ -130,7 +129,7 @@ impl<'a> Rollouts<'a> {
                 .then_some("its replay differs from the history");
         }
         // During a resync, a withdrawn pod becomes ready by itself. In a tie, a handover needs one, and may take this state.
-        let hands_over = self.handovers.contains(&agent.class.as_str());
+        let hands_over = pods::class(pod, engine)?.hands_over;
         (resync.is_none() && (!hands_over || self.has_sound_agent(&agent.class)))
             .then_some("it is withdrawn because its results differ")
     }
@@ -157,7 +156,7 @@ impl<'a> Rollouts<'a> {
         })
     }
 
-    fn blocked_update(self, pod: &Pod, stateful: &StatefulPod<'_>) -> Option<Cause> {
+    fn blocked_update(self, engine: &Engine, pod: &Pod, stateful: &StatefulPod<'_>) -> Option<Cause> {
         let state = match inactive_agent(self.view, pod) {
             Some(agent) if agent.lasting.iter().any(|trouble| trouble.reason == reason::CODE_CHANGED) => {
                 "it has other code than its class"
@@ -168,7 +167,7 @@ impl<'a> Rollouts<'a> {
                 let stays_inactive = *report.active.revision.as_ref()? != report.revision;
                 stays_inactive.then_some("its revision is not active")?
             }
-            None => self.obstruction(pod)?,
+            None => self.obstruction(engine, pod)?,
         };
         (stateful.is_outdated() && !pods::is_ready(pod)).then(|| Cause {
             why: format!("{state}, and its StatefulSet updates no pod while it is unready"),
@@ -234,7 +233,7 @@ mod tests {
         }));
         let cause = Cause { why: String::new(), bare: false, doubt: None, lag: None };
         let causes = requests.iter().map(|at| (uid(*at), cause.clone())).collect();
-        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: None, handovers: &[] };
+        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: None };
         rollouts.decide(&example(), causes, &EvictionHistory::default(), Instant::now())
     }
 
@@ -309,7 +308,7 @@ mod tests {
             heartbeat.poisoned = (*revision == "v1").then_some(Position(7));
             heartbeat
         }));
-        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: None, handovers: &[] };
+        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: None };
         let decision =
             rollouts.decide(&example(), BTreeMap::new(), &EvictionHistory::default(), Instant::now());
         decision.next.map(|next| next.pod).unwrap_or_default()
@@ -353,10 +352,10 @@ mod tests {
             activation,
             ..Resync::default()
         });
-        let rollouts =
-            Rollouts { pods: &pods, view: &view, workloads, resync: resync.as_ref(), handovers: &["opa"] };
-        let decision =
-            rollouts.decide(&example(), BTreeMap::new(), &EvictionHistory::default(), Instant::now());
+        let mut engine = example();
+        engine.classes[0].hands_over = true;
+        let rollouts = Rollouts { pods: &pods, view: &view, workloads, resync: resync.as_ref() };
+        let decision = rollouts.decide(&engine, BTreeMap::new(), &EvictionHistory::default(), Instant::now());
         decision.next.map(|next| next.pod).unwrap_or_default()
     }
 

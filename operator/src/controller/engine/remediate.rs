@@ -269,16 +269,8 @@ fn decide_eviction(
             let cause = Cause { why: "it has no sidecar".to_owned(), bare: true, doubt: None, lag: None };
             causes.insert(pod.uid().unwrap_or_default(), cause);
         }
-        let handing_over = fetched.object.spec.agents.iter().filter(|agent| agent.hands_over());
-        let handovers: Vec<&str> = handing_over.map(|agent| agent.class.as_str()).collect();
         let resync = fetched.object.annotations().get(labels::RESYNC).and_then(|text| text.parse().ok());
-        let rollouts = Rollouts {
-            pods: &present,
-            view: &fetched.view,
-            workloads,
-            resync: resync.as_ref(),
-            handovers: &handovers,
-        };
+        let rollouts = Rollouts { pods: &present, view: &fetched.view, workloads, resync: resync.as_ref() };
         Decision { poisoned, ..rollouts.decide(engine, causes, history, now) }
     })
 }

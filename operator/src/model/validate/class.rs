@@ -138,7 +138,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         isolates_by_default: agent.replicate.as_ref().is_some_and(|replicate| replicate.isolate.is_none()),
         skips: app.on_poison == OnPoison::Skip,
         rebuilds_diverged: app.on_divergence == Some(OnDivergence::Rebuild),
-        hands_over_by_default: agent.follows_code() && agent.hands_over(),
+        hands_over: agent.hands_over(),
         state_check,
         proxy,
         settings,

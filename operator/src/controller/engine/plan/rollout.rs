@@ -46,7 +46,7 @@ pub(crate) fn pods_of<'a>(
 /// The pods whose workloads this round needs: those that hand over, and those of a class with a pod that waits or differs.
 pub(crate) fn workload_pods<'a>(engine: &Engine, fetched: &'a Fetched) -> Vec<&'a Pod> {
     pods_of(engine, fetched, |class| {
-        fetched.object.spec.agents.iter().any(|agent| agent.class == class.name && agent.hands_over())
+        class.hands_over
             || fetched
                 .view
                 .agents
