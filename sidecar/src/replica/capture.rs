@@ -34,6 +34,7 @@ use crate::snapshot::manifest::SnapshotId;
 use crate::snapshot::observe::Task;
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::staging::Staging;
+use crate::util::space::Cache;
 
 pub(crate) mod class_start;
 mod draft;
@@ -106,8 +107,10 @@ impl<'a> Round<'a> {
         self.checks.drain().await?;
         let (draft, check) = Box::pin(self.capture(key.origin_of, Occasion::Snapshot, extent)).await?;
         let checked = self.checks.finish_now(check).await;
-        // Without a check of its own, an idle one would otherwise prolong the pause.
-        self.checks.state.postpone();
+        if extent == Extent::Changes {
+            // The new pod is about to serve alone, so an idle check would bring the long pause back.
+            self.checks.state.postpone_for(self.access.snapshots.kept()?.bytes());
+        }
         let own_vote = check::vote(self.digest(), &self.context.options.agent, checked.as_ref());
         let capture = draft.complete(own_vote, checked.as_ref(), vote.is_some_and(Vote::lacks_route))?;
         self.dispatcher.report.set_working(false);

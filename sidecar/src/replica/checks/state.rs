@@ -45,6 +45,8 @@ use crate::util::background::{Finished, Job};
 /// After reading a volume, an idle agent pauses this many times as long, so that few commands wait for a check.
 const FILE_PAUSE_FACTOR: u32 = 100;
 const CONTINUOUS_PAUSE_FACTOR: u32 = 2;
+/// How fast a cloud's disk is read, in bytes per millisecond.
+const ASSUMED_READ_RATE: u64 = 128 << 10;
 
 #[derive(Debug)]
 pub(crate) struct StateChecks {
@@ -303,6 +305,12 @@ impl StateChecks {
     /// Makes the next idle check wait for a whole interval.
     pub(crate) fn postpone(&mut self) {
         self.last_check = Some(Instant::now());
+    }
+
+    /// Makes the next idle check wait as if one had just read a volume of this many `bytes`.
+    pub(crate) fn postpone_for(&mut self, bytes: u64) {
+        self.cost = Cost { pause: Duration::from_millis(bytes / ASSUMED_READ_RATE), work: Duration::ZERO };
+        self.postpone();
     }
 
     /// Makes the next check of `instance` report any change since it had this state.
