@@ -20,7 +20,7 @@ const MIN_CYCLES: u32 = 2;
 const MIN_TIME: Duration = Duration::from_secs(15);
 /// A rollout reads the state several times in each pod.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The delay after a failed write, and between those in a handover.
+/// The delay after a failed write.
 const PACE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -139,7 +139,7 @@ fn command(path: String, random: &mut SeededRng) -> Request {
 }
 
 /// Fails if a write fails, is lost, or is applied twice.
-pub(crate) fn measure_handover(engine: &Engine, figures: &mut Figures) -> Result<()> {
+pub(crate) fn measure_handover(engine: &Engine, delay: Duration, figures: &mut Figures) -> Result<()> {
     let session = &engine.session;
     let client = Client::with_timeout(&session.url, TIMEOUT);
     let mut request = command("/".into(), &mut SeededRng::new(CLIENTS));
@@ -158,7 +158,7 @@ pub(crate) fn measure_handover(engine: &Engine, figures: &mut Figures) -> Result
         slowest = slowest.max(started.elapsed());
         last += 1;
         ensure!(id == last, "row {last} got the ID {id}");
-        std::thread::sleep(PACE);
+        std::thread::sleep(delay);
     }
     let status = session.agents()?.first().context("find an agent")?.status()?;
     let pause_ms = status["rollout"]["active"]["pauseMs"].as_u64().context("find the handover's pause")?;

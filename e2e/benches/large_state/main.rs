@@ -17,6 +17,7 @@ mod session;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Parser;
@@ -72,6 +73,9 @@ struct HandoverArguments {
     /// Make the new revision add a column, and checkpoint that into the main file
     #[arg(long)]
     migrate: bool,
+    /// The delay between two writes in the handover
+    #[arg(long, default_value_t = 50)]
+    write_delay_ms: u64,
 }
 
 fn main() -> Result<()> {
@@ -153,6 +157,6 @@ fn measure(
         if handover.migrate {
             fs::write(engine.migration(), "")?;
         }
-        load::measure_handover(engine, figures)
+        load::measure_handover(engine, Duration::from_millis(handover.write_delay_ms), figures)
     })
 }
