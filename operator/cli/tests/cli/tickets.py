@@ -69,5 +69,11 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-signal.signal(signal.SIGCONT, lambda *_: was_paused.set())
+def note_pause(*_: object) -> None:
+    # A second signal could interrupt this handler while it holds the event's lock.
+    signal.signal(signal.SIGCONT, signal.SIG_DFL)
+    was_paused.set()
+
+
+signal.signal(signal.SIGCONT, note_pause)
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever(poll_interval=0.05)
