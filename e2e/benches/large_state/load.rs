@@ -150,7 +150,7 @@ pub(crate) fn measure_handover(engine: &Engine, delay: Duration, figures: &mut F
     engine.signal(Signal::HUP)?;
     while !session.output().contains("every copy runs revision 2") {
         ensure!(
-            began.elapsed() < ROLLOUT_TIMEOUT && !session.output().contains("did not "),
+            began.elapsed() < ROLLOUT_TIMEOUT && !session.output().contains("send SIGHUP again"),
             "the rollout failed"
         );
         let started = Instant::now();
