@@ -17,8 +17,9 @@ use crate::world::{LongTurns, World};
 pub(crate) const TURN: Duration = Duration::from_secs(150);
 /// The time between two commands.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// Enough for two snapshots, but not for three. The first is due early, because until then all entries count.
-pub(crate) const COMMANDS: u64 = 9 * LONG_TURN_SNAPSHOT_EVERY / 4;
+/// Enough for two snapshots, but not for three. The first is due early, because until then all entries count. Each
+/// begins a minute late, because it waits in vain for a moment without a long turn.
+pub(crate) const COMMANDS: u64 = 5 * LONG_TURN_SNAPSHOT_EVERY / 2;
 
 /// The command with this number. It has a new key.
 pub(crate) fn command(number: u64) -> NewEntry {

@@ -310,6 +310,30 @@ fn a_new_revision_applies_the_command_that_blocks_the_old_one() {
 }
 
 #[test]
+fn a_handover_takes_no_acknowledged_command_from_agents_that_are_blocked_in_their_replay() {
+    let mut stores = prepare(|_| {}).with_standby();
+    stores.write(3);
+    for n in 0..3 {
+        stores.app(n).state.is_fixed.store(true, SeqCst);
+    }
+    let position = stores.send(0, "POST", "poison", "poison", "x").position();
+    until_noted(&stores.members.all[0], "history", position);
+    for n in 0..NEW {
+        stores.members.all[n].kill();
+        stores.restart_app(n);
+        stores.members.all[n].start();
+    }
+    until("the replays halt", || (0..NEW).all(|n| stores.has_trouble(n, "Poisoned")));
+
+    stores.want("new", 2);
+    until("the handover is aborted", || {
+        stores.rollout(NEW)["failure"]["why"].as_str().is_some_and(|why| why.contains("has applied before"))
+    });
+    assert_eq!(stores.rollout(NEW)["active"]["revision"], "old");
+    assert_eq!(stores.app(NEW).state.commands.load(SeqCst), 0);
+}
+
+#[test]
 fn after_an_undo_retired_agents_hold_writes_until_one_of_them_is_active() {
     let mut stores = prepare(|_| {}).with_standby();
     stores.write(3);
