@@ -48,7 +48,7 @@ pub(super) struct Code {
 pub(super) struct ClassCode {
     class: String,
     program: Program,
-    shared: Vec<PathBuf>,
+    excluded: Vec<PathBuf>,
     /// With `strategy: Replay`, any code may start.
     allows_replay: bool,
     /// What the copies run.
@@ -101,7 +101,7 @@ impl Code {
             classes.push(ClassCode {
                 class: class.name.clone(),
                 program: class.program.clone(),
-                shared: options.allow_shared.clone(),
+                excluded: excluded_paths(options),
                 allows_replay: !agent.follows_code() && !agent.hands_over(),
                 version: version.into(),
                 revision: revision.into(),
@@ -159,7 +159,7 @@ impl Code {
 
 impl ClassCode {
     pub(super) async fn on_disk(&self) -> Result<Version> {
-        Version::of(&self.program, &self.shared).await
+        Version::of(&self.program, &self.excluded).await
     }
 
     /// Names what a restarted copy would run differently, unless the class allows that.
@@ -197,9 +197,15 @@ impl ClassCode {
 async fn read_versions(spec: &LocalSpec, options: &Options) -> Result<Vec<Version>> {
     let mut versions = Vec::new();
     for class in &spec.classes {
-        versions.push(Version::of(&class.program, &options.allow_shared).await?);
+        versions.push(Version::of(&class.program, &excluded_paths(options)).await?);
     }
     Ok(versions)
+}
+
+/// The paths that are no code even if a source names them: the shared ones, and the manifests.
+fn excluded_paths(options: &Options) -> Vec<PathBuf> {
+    let manifests = options.filename.iter().filter(|path| path.is_file());
+    options.allow_shared.iter().chain(manifests).cloned().collect()
 }
 
 /// Explains which classes would replay commands with other code.

@@ -26,10 +26,10 @@ pub(in crate::dev) struct Version {
 }
 
 impl Version {
-    /// Hashes what is on disk now. `shared` are the values of `--allow-shared`.
-    pub(super) async fn of(program: &Program, shared: &[PathBuf]) -> Result<Self> {
+    /// Hashes what is on disk now. Of the `excluded` paths, only sources count.
+    pub(super) async fn of(program: &Program, excluded: &[PathBuf]) -> Result<Self> {
         let project = std::env::current_dir()?;
-        let writable = Writable::of_project(&project, shared)?;
+        let writable = Writable::of_project(&project, excluded)?;
         let command: Vec<_> = program.0.iter().map(|word| word.to_string_lossy().into_owned()).collect();
         let read = move || {
             let entry = |file: &PathBuf| {
