@@ -68,13 +68,27 @@ pub(crate) fn observe(
         let from = if covers_state { Some(defect.wrong_from) } else { defect.wrong_digest_from };
         from.is_some_and(|from| from <= position)
     });
-    let statements = damage.statements.entry(about).or_default();
-    for other in statements.iter().filter(|other| other.agent != agent && other.value != value) {
-        for id in defect.into_iter().chain(other.defect) {
-            damage.defects[id].contradicted_at.get_or_insert(at);
+    let new = Statement { agent: agent.into(), value, defect, handover };
+    let earlier = damage.statements.get(&about).map(Vec::as_slice).unwrap_or_default();
+    for other in earlier.iter().filter(|other| other.agent != agent && other.value != new.value) {
+        for (own, dissent) in [(&new, other), (other, &new)] {
+            if let Some(id) = own.defect
+                && !damage.statements.values().any(|all| is_overruled(all, &own.agent, dissent))
+            {
+                damage.defects[id].contradicted_at.get_or_insert(at);
+            }
         }
     }
-    statements.push(Statement { agent: agent.into(), value, defect, handover });
+    damage.statements.entry(about).or_default().push(new);
+}
+
+/// Whether `agent` and a second one have outvoted the defect behind `dissent` in these statements on one subject. That pod
+/// then differs from an intact one too, so its later statements show nothing about `agent`.
+fn is_overruled(statements: &[Statement], agent: &str, dissent: &Statement) -> bool {
+    let Some(own) = statements.iter().find(|own| own.agent == agent) else { return false };
+    let is_defective = |other: &&Statement| other.defect.is_some() && other.defect == dissent.defect;
+    statements.iter().filter(is_defective).any(|other| other.value != own.value)
+        && statements.iter().any(|other| other.agent != agent && other.value == own.value)
 }
 
 /// Forgets the statements of deleted pods that had applied a skipped command. Even an intact agent differs from those.
