@@ -63,6 +63,9 @@ fn an_acceptance_admits_an_outvoted_edit_but_no_later_one() {
     stores.edit(2, 1);
     let accepted: u64 = stores.until_halted(2).rsplit('=').next().unwrap().parse().unwrap();
     stores.members.extend("acceptReplay", accepted.into());
+    until("the acceptance", || !stores.has_trouble(2, "HistoryMismatch"));
+    // Only a comparison of live commands is a dispute.
+    stores.append_until_noted("live", "history");
     until("the others outvote it", || stores.has_trouble(2, "Disputed"));
     stores.assert_serves(2, "b");
 

@@ -241,6 +241,8 @@ fn a_handover_waits_for_the_commands_in_flight_and_keeps_early_results() {
     stores.send_blocked("POST", "a", "a", "slow");
     stores.append_once(0, "b");
     stores.want("new", 2);
+    // The handover first waits a minute for that command to end.
+    std::thread::sleep(Duration::from_secs(50));
     until("the handover begins", || stores.rollout(0)["incoming"] == "new");
     assert!((0..3).all(|n| stores.app(n).state.transfers.load(SeqCst) == 0));
     for n in 0..NEW {
