@@ -175,6 +175,8 @@ impl Snapshots {
         let mut measured = Instant::now();
         let mut age = SnapshotAge::new();
         let mut backoff = BACKOFF.build();
+        // The last round before a snapshot that has waited in vain. A replica that is briefly unfit must not wait again.
+        let mut overdue_after = None;
         loop {
             self.enabled().await;
             sleep(POLL_INTERVAL).await;
@@ -186,7 +188,12 @@ impl Snapshots {
             if due().is_none() {
                 continue;
             }
-            long_commands::wait(&overlapping_since).await;
+            let anchor = self.0.rounds.lock().anchor;
+            if overdue_after != Some(anchor) {
+                let started = Instant::now();
+                long_commands::wait(&overlapping_since).await;
+                overdue_after = (started.elapsed() >= long_commands::MAX_WAIT).then_some(anchor);
+            }
             // Do not pause the application for a snapshot that cannot be stored or is no longer due.
             if self.refresh().await.is_err() {
                 sleep(REFRESH_RETRY_DELAY).await;
