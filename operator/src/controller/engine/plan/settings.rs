@@ -35,7 +35,9 @@ pub(crate) fn plan_first(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
     if !mirror::may_start_log(engine, fetched, plan) {
         return;
     }
-    plan.actions.push(Action::AppendSettings(Box::new(first_settings(engine, fetched))));
+    let settings = first_settings(engine, fetched);
+    plan.code_gates = Some(code::gates(&settings));
+    plan.actions.push(Action::AppendSettings(Box::new(settings)));
     plan.generators = Some(Vec::new());
 }
 
