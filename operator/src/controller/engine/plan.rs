@@ -270,6 +270,10 @@ mod tests {
         );
 
         let state = Fetched { topics: Some(Ok(provisioned())), ..after_writes(&initializing, state) };
+        let reading = plan(&example(), &state);
+        assert_eq!(action_names(&reading), ["secret"], "the document now has the log's level");
+
+        let state = after_writes(&reading, state);
         let settled = plan(&example(), &state);
         assert_eq!(settled.actions, []);
         assert!(settled.problems.is_empty() && settled.alerts.is_empty() && settled.waiting.is_none());

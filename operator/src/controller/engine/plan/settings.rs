@@ -366,12 +366,13 @@ mod tests {
         assert_eq!(appended(&reconcile(&upgraded(with_last_settings(at(22))))), Some(at(23)));
 
         let mut state = upgraded(with_last_settings(at(23)));
-        for expected in [22, 23] {
+        // Both before and after the status has that level.
+        for _ in 0..2 {
             let planned = reconcile(&state);
             let Action::ApplySecret(secret) = &planned.actions[0] else { panic!("{planned:?}") };
             let configuration: Value =
                 serde_json::from_slice(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
-            assert_eq!((&configuration["level"], appended(&planned)), (&expected.into(), None));
+            assert_eq!((&configuration["level"], appended(&planned)), (&23.into(), None));
             store(&planned, &mut state);
         }
     }
