@@ -140,7 +140,7 @@ fn wait_at_gate(namespace: &Namespace, part: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the rollout has ended and the condition has cleared, and checks that the payment still stands.
+/// Waits until the rollout has ended and the condition has cleared, and checks that the payment is still approved.
 fn wait_released(namespace: &Namespace, workload: &str) -> Result<()> {
     namespace.wait_rollout(workload)?;
     for agent in namespace.wait_agents(ENGINE, PODS, TIMEOUT)? {

@@ -62,7 +62,7 @@ pub(super) enum Shutdown {
     Left,
 }
 
-/// Where this agent stands at the [gate](super::gate) for other code.
+/// The configuration of the [gate](super::gate) for other code, and whether this agent has passed it.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     pub(super) configuration: Option<CodeGate>,
