@@ -71,7 +71,12 @@ impl Admission for Handover {
             while !try_to_join(replica, self).await? {
                 let seen = self.view().revisions.changed;
                 let _ = timeout(POLL_INTERVAL, self.wait(|view| view.revisions.changed != seen)).await;
+                if self.view().must_pass_gate_again() {
+                    self.change(|view| view.gate.has_passed = false);
+                    gate::pass(replica, self).await?;
+                }
             }
+            self.change(|view| view.gate.was_standby = false);
             replica.save_revisions()
         };
         stop.run_until_cancelled(joining).await.ok_or(Halt::Stopped)?
@@ -131,6 +136,7 @@ async fn try_to_join(replica: &mut dyn Host, handover: &Handover) -> Result<bool
         }
         handover.change(|view| {
             view.provided_for = None;
+            view.gate.was_standby |= !view.is_admitted();
             view.holding =
                 if view.may_join() { Holding::StateOf(view.revisions.began) } else { Holding::Nothing };
         });

@@ -68,6 +68,8 @@ pub(super) struct Gate {
     pub(super) configuration: Option<CodeGate>,
     pub(super) is_waiting: bool,
     pub(super) has_passed: bool,
+    /// The agent has been waiting for a handover, and may have passed only because the class hands over.
+    pub(super) was_standby: bool,
 }
 
 #[derive(Debug, Default)]
@@ -158,7 +160,19 @@ impl View {
     /// Whether an empty application may get the class's current state now.
     pub(super) fn may_join(&self) -> bool {
         let shares_first_start = self.sharing.as_ref().is_some_and(|sharing| sharing.first_start);
-        (self.has_settings || !shares_first_start) && self.is_admitted() && !self.awaits_resync()
+        (self.has_settings || !shares_first_start)
+            && self.is_admitted()
+            && !self.awaits_resync()
+            && !self.must_pass_gate_again()
+    }
+
+    /// Whether the class has lost its handovers while this agent was waiting for one, and nothing else admits its code. The
+    /// log shows that before the configuration does.
+    pub(super) fn must_pass_gate_again(&self) -> bool {
+        let Some(gate) = self.gate.configuration.as_ref() else { return false };
+        self.gate.was_standby
+            && !self.revisions.is_enabled
+            && (gate.hands_over || !gate.admits(&self.own.code))
     }
 
     pub(crate) fn role(&self) -> Role {
@@ -566,5 +580,28 @@ impl View {
             step: open.as_ref().map(OpenHandover::step),
             incoming: open.and_then(|open| open.request.revision),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::code::CodeSettings;
+
+    use super::*;
+
+    #[test]
+    fn a_standby_agent_meets_the_gate_once_its_class_has_no_handovers() {
+        let code = |image: &str| Code { parts: [("image".into(), image.into())].into(), template: None };
+        let settings =
+            CodeSettings { recorded: Some(code("old")), ignore: Vec::new(), every_revision: false };
+        let gate = CodeGate { settings: Some(settings), hands_over: true, accepted: Vec::new() };
+        let mut view = View::new(Participant { code: code("new"), ..Participant::default() });
+        view.gate = Gate { configuration: Some(gate.clone()), was_standby: true, ..Gate::default() };
+        assert!(!view.may_join(), "the configuration still says that the class hands over");
+        let gate = CodeGate { hands_over: false, ..gate };
+        view.gate.configuration = Some(gate.clone());
+        assert!(!view.may_join());
+        view.gate.configuration = Some(CodeGate { accepted: vec![code("new").name()], ..gate });
+        assert!(view.may_join());
     }
 }
