@@ -40,6 +40,12 @@
 //! `decree-hook-refused: process` or `decree-hook-refused: handler`. In the second case, `decree-hook-running` lists the
 //! blocking handlers.
 //!
+//! # A read's clock
+//!
+//! A hook that supports [`GENERATOR_8`] also accepts `TOKEN clock FLOOR LAG [PROCESS]` on a client's read. Until the
+//! response has ended, the read's wall clock is `LAG` milliseconds behind the real one, but never before the time `FLOOR`.
+//! `PROCESS` has the same effect as the value `process PROCESS`.
+//!
 //! # The handler table
 //!
 //! A probe reaches only one worker, and none that is busy or dead. A hook that supports [`GENERATOR_6`] therefore also

@@ -1,12 +1,12 @@
-// Makes the wall clock show the command's time.
+// Makes the wall clock show the time of the command or the read.
 'use strict';
 
 const { replaceDate } = require('./date.cjs');
 const { patch } = require('./patch.cjs');
-const { commandTime } = require('./tracers.cjs');
+const { wallTime } = require('./tracers.cjs');
 
 function hookClock() {
-  replaceDate(commandTime);
+  replaceDate(wallTime);
   hookDateTimeFormat();
   if ('Temporal' in globalThis) hookTemporal(Reflect.get(globalThis, 'Temporal'));
 }
@@ -14,7 +14,7 @@ function hookClock() {
 function hookDateTimeFormat() {
   const { prototype } = Intl.DateTimeFormat;
   patch(prototype, 'formatToParts', (formatToParts) => function (date) {
-    return formatToParts.call(this, orCommandTime(date));
+    return formatToParts.call(this, orWallTime(date));
   });
 
   // `format` is a getter that returns the same bound function each time.
@@ -24,7 +24,7 @@ function hookDateTimeFormat() {
   Object.defineProperty(prototype, 'format', {
     get() {
       const format = realGetter.call(this);
-      if (!wrappers.has(format)) wrappers.set(format, (/** @type {unknown} */ date) => format(orCommandTime(date)));
+      if (!wrappers.has(format)) wrappers.set(format, (/** @type {unknown} */ date) => format(orWallTime(date)));
       return wrappers.get(format);
     },
   });
@@ -44,15 +44,15 @@ function hookTemporal({ Instant, Now }) {
   };
   for (const [name, convert] of Object.entries(conversions)) {
     patch(Now, name, (real) => (zone) => {
-      const time = commandTime();
+      const time = wallTime();
       return time === undefined ? real(zone) : convert(Instant.fromEpochMilliseconds(time), zone);
     });
   }
 }
 
 /** @param {unknown} date */
-function orCommandTime(date) {
-  return date === undefined ? commandTime() : date;
+function orWallTime(date) {
+  return date === undefined ? wallTime() : date;
 }
 
 module.exports = { hookClock };

@@ -7,6 +7,7 @@ const { THIS_PROCESS } = require('./identity.cjs');
 
 const HEADER_NAME = 'decree-hook';
 const PROBE_FIELDS = /^probe(?: (\S+))?$/;
+const READ_FIELDS = /^clock (\d{1,15}) (\d{1,15})(?: (\S+))?$/;
 const COMMAND_FIELDS = new RegExp(
   `^(${GENERATOR_VERSIONS.join('|')}) (\\d+|load|read) (\\d{1,15}) ([0-9a-fA-F]{64})(?: (\\S+) (\\S+) (\\S+) (\\d+|release))?$`,
 );
@@ -33,7 +34,9 @@ const READ_FOR_THIS_PROCESS = `process ${THIS_PROCESS}`;
  * @property {string} [routes] The value of the request's `decree-hook-routes` header.
  */
 
-/** @typedef {CommandInstruction | { kind: 'probe', process: string | undefined } | { kind: 'misdirected' }} Instruction */
+/** @typedef {{ kind: 'read', clock: import('./read-clock.cjs').ReadClock }} ReadInstruction */
+/** @typedef {{ kind: 'probe', process: string | undefined }} ProbeInstruction */
+/** @typedef {CommandInstruction | ReadInstruction | ProbeInstruction | { kind: 'misdirected' }} Instruction */
 
 /**
  * Returns what the sidecar asks for, or `undefined` if the value is not authentic or not understood.
@@ -46,6 +49,11 @@ function parseHeader(value, token) {
   if (value[token.length] !== ' ') return undefined;
   if (!timingSafeEqual(Buffer.from(value.slice(0, token.length), 'latin1'), token)) return undefined;
   const fields = value.slice(token.length + 1);
+  const read = READ_FIELDS.exec(fields);
+  if (read !== null) {
+    if (read[3] !== undefined && read[3] !== THIS_PROCESS) return { kind: 'misdirected' };
+    return { kind: 'read', clock: { floor: Number(read[1]), lag: Number(read[2]), hasEnded: false } };
+  }
   const match = COMMAND_FIELDS.exec(fields);
   if (match === null) {
     const probe = PROBE_FIELDS.exec(fields);

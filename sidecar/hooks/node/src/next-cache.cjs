@@ -1,19 +1,19 @@
-// Reports an application whose commands invalidate entries of Next.js's cache.
+// Makes reads see a command's invalidations of Next.js's cache at the time when this process applied them.
 //
-// Next.js drops an entry only if it is older than the invalidation. A read stamps its entry with real time, which can be
-// later than the log time of the next command. The entry then survives that command's `revalidatePath`.
+// Next.js drops an entry only if it is older than the invalidation. A read can store an entry after the log time of a
+// command that is still queued, and the entry would survive that command's `revalidatePath`. The cache is each pod's own, so
+// reads can use the real time. Commands keep seeing the log time.
 'use strict';
 
 const { patch } = require('./patch.cjs');
-const { report } = require('./report.cjs');
-const { currentContext } = require('./tracking.cjs');
+const { currentContext, runIn } = require('./tracking.cjs');
 
 /** Holds the time of each tag's invalidation. Next.js leaves this module out of its bundles. */
 const MANIFEST_FILE = '/next/dist/server/lib/incremental-cache/tags-manifest.external.js';
 
+/** @typedef {number | Record<string, number | undefined>} Times From Next.js 16, one for each kind of expiry. */
+
 /**
- * Next.js looks a tag up only to check a cached entry, so an application that caches nothing causes no report.
- *
  * @param {{ exports: any }} module A module that has just been loaded.
  * @param {string} file
  */
@@ -21,20 +21,39 @@ function watchNextCache(module, file) {
   if (!file.endsWith(MANIFEST_FILE)) return;
   const manifest = module.exports?.tagsManifest;
   if (!(manifest instanceof Map)) return;
-  let hasCommandInvalidated = false;
+  /** @type {Map<string, Times>} */
+  const forReads = new Map();
   patch(manifest, 'set', (set) => function (tag, times) {
-    hasCommandInvalidated ||= currentContext() !== undefined;
+    const context = currentContext();
+    if (context === undefined) {
+      forReads.delete(tag);
+    } else {
+      const now = Math.floor(context.clock.instant.shownTime());
+      const before = Map.prototype.get.call(this, tag);
+      forReads.set(tag, postpone(times, now, before, forReads.get(tag) ?? before));
+    }
     return set.call(this, tag, times);
   });
   patch(manifest, 'get', (get) => function (tag) {
-    const times = get.call(this, tag);
-    if (hasCommandInvalidated && times !== undefined && currentContext() === undefined) {
-      report('next-cache', 'Next.js caches a page or data that a command revalidates. It can ignore that revalidation and '
-        + "serve stale content, even to barrier reads. Add `export const dynamic = 'force-dynamic'` to the root layout, "
-        + "and do not read replicated state through unstable_cache or 'use cache'.");
-    }
-    return times;
+    return (currentContext() === undefined ? forReads.get(tag) : undefined) ?? get.call(this, tag);
   });
+}
+
+/**
+ * Converts the times that a command has set to real time. Two commands can set the same time, so only a past one is carried over.
+ *
+ * @param {Times} times
+ * @param {number} now The command's time.
+ * @param {any} before The previous times, as commands saw them.
+ * @param {any} beforeForReads
+ * @returns {Times}
+ */
+function postpone(times, now, before, beforeForReads) {
+  const delay = Math.max(0, runIn(undefined, Date.now, Date, []) - now);
+  if (typeof times === 'number') return times + delay;
+  return Object.fromEntries(Object.entries(times).map(([kind, time]) => (
+    [kind, time === undefined || (time < now && time === before?.[kind]) ? beforeForReads?.[kind] : time + delay]
+  )));
 }
 
 module.exports = { watchNextCache };

@@ -11,6 +11,7 @@ const { acceptsProcess } = require('./identity.cjs');
 const { endStartup } = require('./math.cjs');
 const { alignMonotonicClock } = require('./monotonic.cjs');
 const { patch, superOf } = require('./patch.cjs');
+const { withReadClock } = require('./read-clock.cjs');
 const { absorbRefusal } = require('./refusals.cjs');
 const { TRACKED, emitWithResults } = require('./routes.cjs');
 const { ROUTES_HEADER, parseRoutes } = require('./routing.cjs');
@@ -33,10 +34,12 @@ class Exchange {
   #instruction;
   /** @type {import('./command.cjs').Command | undefined} */
   command;
+  readClock;
 
   /** @param {import('./header.cjs').Instruction | undefined} instruction */
   constructor(instruction) {
     this.#instruction = instruction;
+    this.readClock = instruction?.kind === 'read' ? instruction.clock : undefined;
   }
 
   /** Returns the instruction only once, because a `checkContinue` listener may emit the request again. */
@@ -126,10 +129,15 @@ function hookMessageEvents(prototype, isResponse) {
   const parent = superOf(prototype);
   prototype.emit = function emit(/** @type {unknown[]} */ ...args) {
     /** @type {Exchange | undefined} */
-    const exchange = isTracking() ? this[EXCHANGE] : undefined;
+    const exchange = this[EXCHANGE];
     if (exchange === undefined) return Reflect.apply(parent.emit, this, args);
-    const { command } = exchange;
-    if (isResponse && command !== undefined && (args[0] === 'finish' || args[0] === 'close')) {
+    const { command, readClock } = exchange;
+    const isEnd = isResponse && (args[0] === 'finish' || args[0] === 'close');
+    if (readClock !== undefined) {
+      readClock.hasEnded ||= isEnd;
+      return withReadClock(readClock, () => runIn(undefined, parent.emit, this, args));
+    }
+    if (isEnd && command !== undefined && isTracking()) {
       if (command.work !== undefined && command.has('handlerCalls')) command.work.prolong(command);
       else endCommand(command);
       if (command.work !== undefined) {
@@ -257,8 +265,9 @@ function watchQueuedResponse(socket, response, work) {
  */
 function emitRequest(server, emit, args) {
   /** @type {Exchange} */
-  const { command } = args[1][EXCHANGE];
-  if (command?.work === undefined) return runIn(command?.context, emit, server, args);
+  const { command, readClock } = args[1][EXCHANGE];
+  if (command === undefined) return withReadClock(readClock, () => runIn(undefined, emit, server, args));
+  if (command.work === undefined) return runIn(command.context, emit, server, args);
   return runIn(command.context, emitWithResults, server, [emit, args]);
 }
 

@@ -4,6 +4,7 @@
 // it is recognized by the caller's file. These patterns are part of the stored format.
 'use strict';
 
+const { readTime } = require('./read-clock.cjs');
 const { callerFile } = require('./stack.cjs');
 const { currentContext } = require('./tracking.cjs');
 
@@ -75,11 +76,16 @@ function callerContext() {
   return TRACER.test(requestingFile(context.command)) ? undefined : context;
 }
 
-/** Reads the command's clock, or returns `undefined` if the caller should use the real one. */
-function commandTime() {
-  return callerContext()?.clock.now();
+/** Reads the clock of the command or of a client's read. Returns `undefined` if the caller should use the real one. */
+function wallTime() {
+  const context = callerContext();
+  if (context !== undefined) return context.clock.now();
+  const shown = readTime();
+  if (shown === undefined || !isTraced) return shown;
+  const file = callerFile((file) => isIntermediary(file) || file.includes(NEXT_WRAPPERS), CALLER_DEPTH);
+  return TRACER.test(file) ? undefined : shown;
 }
 
 module.exports = {
-  callerContext, commandTime, isIntermediary, isNextWrapper, isTracer, isTracerPreloaded, noteTracer, packages, requestingFile,
+  callerContext, isIntermediary, isNextWrapper, isTracer, isTracerPreloaded, noteTracer, packages, requestingFile, wallTime,
 };

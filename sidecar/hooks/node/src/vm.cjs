@@ -7,12 +7,12 @@ const { Script, isContext } = require('node:vm');
 const { replaceDate } = require('./date.cjs');
 const { commandFloat } = require('./math.cjs');
 const { patch } = require('./patch.cjs');
-const { commandTime } = require('./tracers.cjs');
+const { wallTime } = require('./tracers.cjs');
 
 // A built-in that the application passed in from outside has another realm's prototype, and is already replaced.
-const SETUP_SOURCE = `(commandTime, commandFloat) => {
+const SETUP_SOURCE = `(wallTime, commandFloat) => {
   'use strict';
-  if (Date.__proto__ === (() => {}).__proto__) (${replaceDate})(commandTime);
+  if (Date.__proto__ === (() => {}).__proto__) (${replaceDate})(wallTime);
   if (Math.__proto__ === {}.__proto__) {
     const realRandom = Math.random;
     Math.random = function random() { return commandFloat(random) ?? realRandom(); };
@@ -28,7 +28,7 @@ function hookVmContexts() {
     if (!prepared.has(sandbox) && isContext(sandbox)) {
       prepared.add(sandbox);
       try {
-        run.call((setup ??= new Script(SETUP_SOURCE)), sandbox)(commandTime, commandFloat);
+        run.call((setup ??= new Script(SETUP_SOURCE)), sandbox)(wallTime, commandFloat);
       } catch {
         // The application removed or froze these built-ins. Its script must still run.
       }

@@ -16,7 +16,7 @@ async function start(t, options) {
     const file = path.join(directory, `status/warning-${kind}`);
     return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : '';
   };
-  return { replica, directory, warning };
+  return { replica, warning };
 }
 
 /** Each runs every 50 ms until the clock has advanced by `duration`. */
@@ -97,18 +97,5 @@ describe('reports', { concurrency: true }, () => {
     assert.equal(warning('clock-jump-loop'), '');
     for (let count = 0; count < 10 && warning('clock-jump-loop') === ''; count += 1) await replica.read(tick, 0);
     assert.match(warning('clock-jump-loop'), /^The loop at eval:4 reads the monotonic clock/);
-  });
-
-  test("Next.js's cache is reported once a read checks an entry that a command has invalidated", async (t) => {
-    const { replica, directory, warning } = await start(t);
-    const file = path.join(directory, 'node_modules/next/dist/server/lib/incremental-cache/tags-manifest.external.js');
-    fs.mkdirSync(path.dirname(file), { recursive: true });
-    fs.writeFileSync(file, 'exports.tagsManifest = new Map();');
-    const lookUp = (_, file, tag) => require(file).tagsManifest.get(tag);
-    await replica.run(COMMAND, (_, file) => require(file).tagsManifest.set('orders', 1).get('orders'), file);
-    await replica.read(lookUp, file, 'about');
-    assert.equal(warning('next-cache'), '');
-    assert.equal(await replica.read(lookUp, file, 'orders'), 1);
-    assert.match(warning('next-cache'), /force-dynamic/);
   });
 });

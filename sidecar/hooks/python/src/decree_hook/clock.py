@@ -1,6 +1,6 @@
-"""The wall clock of a command, and the functions of `time` and `datetime` that read it.
+"""The wall clock of a command or a read, and the functions of `time` and `datetime` that read it.
 
-The clock stands at the log time, so an extra read changes nothing. It advances only so that a loop which waits
+A command's clock stands at the log time, so an extra read changes nothing. It advances only so that a loop which waits
 on it ends, by rules that never depend on real time. These rules are part of the generator's version.
 """
 
@@ -11,7 +11,7 @@ import time as _time
 from .context import Scope, current
 from .patching import extend_type, named_like, replace_builtins
 from .ticking import detector
-from .tracers import caller_scope
+from .tracers import caller_scope, is_tracer_calling
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -47,6 +47,19 @@ def now(scope: Scope) -> int:
     if scope.reads > limit:
         time += (scope.reads - limit) * BUSY_STEP
     return time
+
+
+def wall_time() -> int | None:
+    """Reads the calling code's clock, in nanoseconds since the epoch. Returns None if that is the real one."""
+    scope = caller_scope()
+    if scope is not None:
+        return now(scope)
+    scope = current.get()
+    if scope is None or scope.request.read_clock is None or not scope.request.in_flight or is_tracer_calling():
+        return None
+    floor, lag = scope.request.read_clock
+    real: int = real_time.time_ns()
+    return max(floor, real - lag)
 
 
 def waited_time(scope: Scope) -> int:
@@ -95,12 +108,12 @@ def patch_time(module: Any) -> None:
     wall_clocks = (module.CLOCK_REALTIME, 5) if hasattr(module, "CLOCK_BOOTTIME") else (module.CLOCK_REALTIME,)
 
     def time(_: object) -> float:
-        scope = caller_scope()
-        return real_seconds() if scope is None else now(scope) / SECOND
+        shown = wall_time()
+        return real_seconds() if shown is None else shown / SECOND
 
     def time_ns(_: object) -> int:
-        scope = caller_scope()
-        return real_nanoseconds() if scope is None else now(scope)
+        shown = wall_time()
+        return real_nanoseconds() if shown is None else shown
 
     def clock_gettime(_: object, clock: int, /) -> Any:
         return time(None) if clock in wall_clocks else real_time.clock_gettime(clock)
@@ -139,17 +152,18 @@ def patch_datetime(module: Any) -> None:
     real_today, from_timestamp = vars(module.date)["today"], vars(module.datetime)["fromtimestamp"]
 
     def datetime_now(cls: Any, tz: object = None) -> Any:
-        scope = caller_scope()
-        return real_now(cls, tz) if scope is None else from_timestamp(cls, now(scope) / SECOND, tz)
+        shown = wall_time()
+        return real_now(cls, tz) if shown is None else from_timestamp(cls, shown / SECOND, tz)
 
     def utcnow(cls: Any) -> Any:
-        if caller_scope() is None:
+        shown = wall_time()
+        if shown is None:
             return real_utcnow(cls)
-        return datetime_now(cls, module.timezone.utc).replace(tzinfo=None)
+        return from_timestamp(cls, shown / SECOND, module.timezone.utc).replace(tzinfo=None)
 
     def today(cls: Any) -> Any:
-        scope = caller_scope()
-        return real_today(cls) if scope is None else cls.fromtimestamp(now(scope) / SECOND)
+        shown = wall_time()
+        return real_today(cls) if shown is None else cls.fromtimestamp(shown / SECOND)
 
     def like(original: Any, replacement: Callable[..., Any]) -> object:
         replacement.__module__ = "datetime"

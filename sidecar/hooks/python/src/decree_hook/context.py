@@ -67,6 +67,7 @@ class Request:
         "may_overlap",
         "method",
         "position",
+        "read_clock",
         "responded",
         "routes",
         "sequencers",
@@ -103,6 +104,8 @@ class Request:
         self.is_command = False
         # True for the sidecar's own read during a replay. It is like a load, but its values end with its handler.
         self.is_replay_read = False
+        # For a client's read: the earliest time of its wall clock, and how far that lags. Both are in nanoseconds.
+        self.read_clock: tuple[int, int] | None = None
         self.in_flight = True
         # Set if the sidecar asked the hook to order the command after running handlers.
         self.handler: Handler | None = None

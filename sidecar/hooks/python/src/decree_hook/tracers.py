@@ -9,6 +9,10 @@ import sys
 
 from .context import Scope, command_scope, process
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from types import FrameType
+
 TRACERS = (
     "agents.tracing.", "ddtrace.", "elasticapm.", "langfuse.", "langsmith.", "logfire.", "newrelic.",
     "openinference.", "opentelemetry.", "sentry_sdk.",
@@ -42,10 +46,18 @@ def caller_scope() -> Scope | None:
     scope = command_scope()
     if scope is None or not process.traced or not scope.request.capabilities.real_tracers:
         return scope
-    frame = sys._getframe(1).f_back
+    return None if _is_tracer_frame(sys._getframe(1).f_back) else scope
+
+
+def is_tracer_calling() -> bool:
+    return process.traced and _is_tracer_frame(sys._getframe(1).f_back)
+
+
+def _is_tracer_frame(frame: FrameType | None) -> bool:
+    """Whether the first frame from this one on that is no intermediary's belongs to a tracer."""
     while frame is not None:
         module = f"{frame.f_globals.get('__name__')}."
         if not module.startswith(INTERMEDIARIES):
-            return None if module.startswith(TRACERS) else scope
+            return module.startswith(TRACERS)
         frame = frame.f_back
-    return scope
+    return False

@@ -33,6 +33,7 @@ _COMMAND = re.compile(
     r" (?P<position>[0-9]{1,20}|load|read) (?P<time>[0-9]{1,20}) (?P<entropy>[0-9a-fA-F]{64})"
     r"(?: (?P<process>[!-~]+) (?P<label>[!-~]+) (?P<key>[!-~]+) (?P<wait>[0-9]{1,20}|release))?"
 )
+_READ = re.compile("clock (?P<floor>[0-9]{1,15}) (?P<lag>[0-9]{1,15})(?: (?P<process>[!-~]+))?")
 
 
 class Reply:
@@ -97,6 +98,8 @@ def begin(values: Iterable[str], method: str, path: str, routes: Sequence[str] =
                 continue
             if not compare_digest(token.encode("ascii", "replace"), process.token):
                 continue
+            if read := _READ.fullmatch(fields):
+                return _start_read(read)
             command = _COMMAND.fullmatch(fields)
             if command and command["process"] is None:
                 return _start(_Delivery(command, method, path, routes), None)
@@ -106,6 +109,14 @@ def begin(values: Iterable[str], method: str, path: str, routes: Sequence[str] =
             if kind == "probe" and method == "GET" and path.endswith(PROBE_PATH) and process.healthy:
                 return _answer_probe(expected)
     return _refusal("process", []) if is_for_another_process else Request()
+
+
+def _start_read(fields: re.Match[str]) -> Request | Reply:
+    if fields["process"] not in (None, identity.own()):
+        return _refusal("process", [])
+    request = Request()
+    request.read_clock = int(fields["floor"]) * 1_000_000, int(fields["lag"]) * 1_000_000
+    return request
 
 
 def _answer_probe(expected_process: str) -> Reply:

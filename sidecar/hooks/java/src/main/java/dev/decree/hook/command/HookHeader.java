@@ -26,8 +26,13 @@ public final class HookHeader {
      */
     public record Probe(String process) implements Message {}
 
-    /** A read that only this process may serve. It has no token. */
-    public record Read(String process) implements Message {}
+    /**
+     * A client's read.
+     *
+     * @param process the only process that may serve it, or null
+     * @param clock null if it has the real time. Such a value has no token.
+     */
+    public record Read(String process, ReadClock clock) implements Message {}
 
     /**
      * A command, the request that loads a snapshot, or a read with the time of a replay.
@@ -49,7 +54,7 @@ public final class HookHeader {
     /** Returns null if the value is not authentic or not understood. */
     public Message parse(String value) {
         if (value.startsWith(READ_PREFIX)) {
-            return new Read(value.substring(READ_PREFIX.length()));
+            return new Read(value.substring(READ_PREFIX.length()), null);
         }
         if (!isAuthentic(value)) {
             return null;
@@ -58,7 +63,15 @@ public final class HookHeader {
         if (fields[0].equals("probe") && fields.length <= 2) {
             return new Probe(fields.length == 2 ? fields[1] : null);
         }
-        return parseDelivery(fields);
+        return fields[0].equals("clock") ? parseRead(fields) : parseDelivery(fields);
+    }
+
+    private static Read parseRead(String[] fields) {
+        if (fields.length < 3 || fields.length > 4 || !isMilliseconds(fields[1]) || !isMilliseconds(fields[2])) {
+            return null;
+        }
+        ReadClock clock = new ReadClock(Long.parseLong(fields[1]), Long.parseLong(fields[2]));
+        return new Read(fields.length == 4 ? fields[3] : null, clock);
     }
 
     private static Delivery parseDelivery(String[] fields) {

@@ -45,11 +45,13 @@ public final class Scopes {
         private boolean isWorker;
         private String callSite;
         private Runnable onExit;
+        private ReadClock readClock;
 
         Frame(Frame parent, Scope scope, Initialization initialization) {
             this.parent = parent;
             this.scope = scope;
             this.initialization = initialization;
+            this.readClock = parent == null || scope != null ? null : parent.readClock;
         }
     }
 
@@ -155,6 +157,17 @@ public final class Scopes {
     public static void enter(Scope scope) {
         Stack stack = STACKS.get();
         stack.top = new Frame(stack.top, scope, null);
+    }
+
+    /** Enters a request, which has a scope if it is a command, and may have a clock if it is a read. */
+    public static void enterRequest(Scope scope, ReadClock clock) {
+        enter(scope);
+        STACKS.get().top.readClock = clock;
+    }
+
+    /** Returns the clock of the read that the server is running on this thread, or null. */
+    public static ReadClock readClock() {
+        return STACKS.get().top.readClock;
     }
 
     /** Enters the scope of work that has waited in a queue. It may be null. */

@@ -8,13 +8,14 @@ import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Redirect;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
+import dev.decree.hook.command.ReadClock;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.time.Instant;
 import java.util.List;
 
 /**
- * Makes the wall clock show a command's log time.
+ * Makes the wall clock show a command's log time, or the time of a read.
  *
  * <p>{@code System.currentTimeMillis} is native, so the hook redirects its callers.
  */
@@ -44,22 +45,24 @@ public final class WallClock {
     /** Replaces {@code System.currentTimeMillis} in the application. */
     public static long millis() {
         Scope scope = Scopes.current();
-        return scope == null ? System.currentTimeMillis() : scope.clock().read();
+        if (scope != null) {
+            return scope.clock().read();
+        }
+        ReadClock read = Scopes.readClock();
+        return read == null ? System.currentTimeMillis() : read.read();
     }
 
     /** Replaces it in the JDK's classes, which servers and tracers also use. */
     public static long millisForCaller() {
-        Scope scope = callerScope();
-        return scope == null ? System.currentTimeMillis() : scope.clock().read();
+        return hasRealClock() ? System.currentTimeMillis() : millis();
     }
 
     public static Instant instantForCaller(Instant real) {
-        Scope scope = callerScope();
-        return scope == null ? real : Instant.ofEpochMilli(scope.clock().read());
+        return hasRealClock() ? real : Instant.ofEpochMilli(millis());
     }
 
-    private static Scope callerScope() {
-        Scope scope = Scopes.current();
-        return scope == null || Caller.find().isInfrastructure() ? null : scope;
+    private static boolean hasRealClock() {
+        return Scopes.current() == null && Scopes.readClock() == null
+                || Caller.find().isInfrastructure();
     }
 }

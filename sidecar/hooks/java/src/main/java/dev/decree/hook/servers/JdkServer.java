@@ -105,7 +105,11 @@ public final class JdkServer {
     public static void enterFilter() {
         Exchange exchange = EXCHANGE.get();
         EXCHANGE.remove();
-        Scopes.enter(exchange == null ? Scopes.marked() : Requests.scope(exchange.connection()));
+        if (exchange == null) {
+            Scopes.enter(Scopes.marked());
+        } else {
+            Requests.enter(exchange.connection());
+        }
     }
 
     private static boolean isWorkerThread() {

@@ -116,7 +116,7 @@ public final class Netty {
 
     public static void enter(Object pipeline) {
         Scope scope = Requests.scope(pipeline);
-        Scopes.enter(scope == null ? NettyClients.scopeOf(pipeline) : scope);
+        Scopes.enterRequest(scope == null ? NettyClients.scopeOf(pipeline) : scope, Requests.readClock(pipeline));
     }
 
     public static void onWrite(Object pipeline, Object message) {

@@ -10,6 +10,7 @@ import dev.decree.hook.command.HookHeader.Probe;
 import dev.decree.hook.command.HookHeader.Read;
 import dev.decree.hook.command.Initialization;
 import dev.decree.hook.command.MonotonicTime;
+import dev.decree.hook.command.ReadClock;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.handlers.Handler;
@@ -47,6 +48,7 @@ public final class Requests {
         private volatile Reply reply;
         private volatile Scope scope;
         private volatile Handler handler;
+        private volatile ReadClock readClock;
     }
 
     private Requests() {}
@@ -61,13 +63,15 @@ public final class Requests {
     static void begin(Object key, Object headerValue) {
         Initialization.onRequest();
         Message message = headerValue instanceof String value ? header.parse(value) : null;
-        if (message == null || message instanceof Read read && read.process().equals(ProcessIdentity.CURRENT)) {
+        if (message == null) {
             return;
         }
         end(key);
         Request request = new Request();
-        if (message instanceof Read) {
-            request.reply = Reply.wrongProcess();
+        if (message instanceof Read read) {
+            boolean isAccepted = read.process() == null || read.process().equals(ProcessIdentity.CURRENT);
+            request.reply = isAccepted ? null : Reply.wrongProcess();
+            request.readClock = read.clock();
         } else {
             Initialization.endStartup();
             receive(request, message);
@@ -136,6 +140,12 @@ public final class Requests {
         return request == null ? null : request.scope;
     }
 
+    /** Returns the clock of the request, or null unless it is a read that has one. */
+    static ReadClock readClock(Object key) {
+        Request request = REQUESTS.get(key);
+        return request == null ? null : request.readClock;
+    }
+
     /** Returns what the hook has to respond, or null if the request is for the application. */
     static Reply reply(Object key) {
         Request request = REQUESTS.get(key);
@@ -150,7 +160,7 @@ public final class Requests {
 
     /** Enters the request's scope, or leaves the current one if it is no command. */
     public static void enter(Object key) {
-        Scopes.enter(scope(key));
+        Scopes.enterRequest(scope(key), readClock(key));
     }
 
     /** Begins one of the {@link HandlerCalls} for the request. */

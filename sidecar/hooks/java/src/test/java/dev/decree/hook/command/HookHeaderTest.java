@@ -89,7 +89,15 @@ class HookHeaderTest {
 
     @Test
     void aReadNeedsNoToken() {
-        assertEquals(new Read("p"), header.parse("process p"));
+        assertEquals(new Read("p", null), header.parse("process p"));
+    }
+
+    @Test
+    void aReadsClockNeedsTheToken() {
+        assertEquals(new Read(null, new ReadClock(7, 50)), header.parse(TOKEN + " clock 7 50"));
+        assertEquals(new Read("p", new ReadClock(7, 50)), header.parse(TOKEN + " clock 7 50 p"));
+        assertNull(header.parse(TOKEN + " clock 7"));
+        assertNull(header.parse("clock 7 50"));
     }
 
     @Test

@@ -61,6 +61,19 @@ public abstract class AdmissionContract extends ServerContract {
     }
 
     @Test
+    void aReadsClockLagsButStaysAtItsFloor() throws Exception {
+        String floor = "4000000000000";
+        assertEquals(floor, post("/values", TOKEN + " clock " + floor + " 50").split(" ")[0]);
+        long before = System.currentTimeMillis();
+        long shown = Long.parseLong(
+                post("/values", TOKEN + " clock 0 1000 " + process()).split(" ")[0]);
+        assertTrue(before <= shown + 1000 && shown + 1000 <= System.currentTimeMillis());
+        assertRefused(
+                "process",
+                send("/values", TOKEN + " clock 0 50 " + endedProcess()).head());
+    }
+
+    @Test
     void aCommandRunsOnlyInItsProcess() throws Exception {
         String values = post("/values", header(1, LOG_TIME));
         for (String process : List.of(process(), "-", "~" + process(), "~" + endedProcess())) {
