@@ -30,7 +30,9 @@ def test_the_first_draw_waits_for_the_seed_and_only_a_log_without_one_has_the_pu
             if seed is not None:
                 (tmp_path / "new").write_text(seed)
                 (tmp_path / "new").replace(file)
-            return process.communicate(timeout=TIMEOUT)[0].split()
+            process.wait(TIMEOUT)
+            # communicate would miss what readline has buffered.
+            return process.stdout.read().split()
 
     public = values(None)
     assert values("") == public
