@@ -76,7 +76,11 @@ impl Admission for Handover {
                     gate::pass(replica, self).await?;
                 }
             }
-            self.change(|view| view.gate.was_standby = false);
+            // No task waits for this.
+            self.view.send_if_modified(|view| {
+                view.gate.was_standby = false;
+                false
+            });
             replica.save_revisions()
         };
         stop.run_until_cancelled(joining).await.ok_or(Halt::Stopped)?
