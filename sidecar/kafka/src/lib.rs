@@ -7,6 +7,7 @@
 //! | [`Mirror`] | Publishes records in order, optionally in transactions |
 //! | [`Reader`] | Reads one topic in order and detects truncation or recreation |
 //! | [`MultiReader`] | Tails many topics on a best-effort basis |
+//! | [`HeadReader`] | Gets a topic's end from a leader that the other replicas confirm, without librdkafka |
 //! | [`ProducerQuotas`] | Manages producer quotas, without librdkafka, which has no API for them |
 //!
 //! The crate does not depend on Kubernetes or Decree's entry format, and it uses only partition 0. Every call
@@ -43,6 +44,8 @@ mod damage;
 #[cfg(feature = "client")]
 mod error;
 #[cfg(feature = "client")]
+mod head;
+#[cfg(feature = "client")]
 mod known_brokers;
 #[cfg(feature = "client")]
 mod multi_reader;
@@ -75,6 +78,7 @@ mod topics;
 pub use self::{
     admin::Admin,
     error::{Error, Result},
+    head::HeadReader,
     multi_reader::{MultiReader, Start, TopicEvent},
     offsets::Watermarks,
     producer::{Delivery, Producer},

@@ -20,6 +20,8 @@ mod index;
 #[cfg(feature = "client")]
 mod message;
 #[cfg(feature = "client")]
+mod probe;
+#[cfg(feature = "client")]
 mod producer;
 #[cfg(feature = "client")]
 mod reader;

@@ -115,12 +115,21 @@ impl Subscription {
     ) -> Result<(Self, Option<MessageId>), Error> {
         client::with_timeout(topic, async {
             let mut probe = Self::subscribe(connection, topic, Start::Earliest, 1, PROBE_QUEUE).await?;
-            let last = Box::pin(probe.consumer.get_last_message_id())
-                .await
-                .map_err(|error| Error::of(topic, &error))?;
-            Ok((probe, last.first().and_then(MessageId::of)))
+            let last = probe.last_id().await?;
+            Ok((probe, last))
         })
         .await
+    }
+
+    /// Subscribes at the end of the topic, in order to call [`Self::last_id`] repeatedly. Keep taking its messages.
+    pub(crate) async fn probe_end(connection: &Connection, topic: &str) -> Result<Self, Error> {
+        Self::subscribe(connection, topic, Start::Latest, 1, PROBE_QUEUE).await
+    }
+
+    /// Asks the broker for the ID of the topic's last entry. The caller applies the timeout.
+    pub(crate) async fn last_id(&mut self) -> Result<Option<MessageId>, Error> {
+        let last = Box::pin(self.consumer.get_last_message_id()).await;
+        Ok(last.map_err(|error| Error::of(&self.topic, &error))?.first().and_then(MessageId::of))
     }
 
     /// Boxed and not generic, so that it is compiled here instead of in each crate that awaits it.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -12,11 +12,13 @@ use crate::client::TIMEOUT;
 use crate::error::Error;
 use crate::index::Index;
 use crate::message::{LogMessage, MessageId};
+use crate::probe;
 use crate::reader::{Counter, Cursor, LogReader};
 use crate::topic::LogTopic;
 
 /// The number of entries whose positions are remembered. It bounds how late an append may ask for its own.
 const RECENT_ENTRIES: usize = 8192;
+const MAX_PROBES: usize = 64;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A cursor is stored when a reader would otherwise have to skip this many messages or bytes.
 const INDEX_MESSAGES: u64 = 4096;
@@ -41,7 +43,8 @@ pub struct Tail {
     topic: LogTopic,
     progress: watch::Receiver<Progress>,
     index: watch::Receiver<Index>,
-    _tasks: [AbortOnDropHandle<Infallible>; 2],
+    probes: mpsc::Sender<probe::Request>,
+    _tasks: [AbortOnDropHandle<Infallible>; 3],
 }
 
 impl Tail {
@@ -56,11 +59,13 @@ impl Tail {
             Progress { counter: *reader.counter(), recent: VecDeque::new(), bytes: 0, error: None };
         let (progress_sender, progress) = watch::channel(progress);
         let (index_sender, index) = watch::channel(index);
+        let (probes, requests) = mpsc::channel(MAX_PROBES);
         let tasks = [
+            tokio::spawn(probe::serve(topic.clone(), requests)),
             tokio::spawn(read_log(reader, progress_sender)),
             tokio::spawn(maintain_index(index_sender, progress.clone())),
         ];
-        Ok(Self { topic, progress, index, _tasks: tasks.map(AbortOnDropHandle::new) })
+        Ok(Self { topic, progress, index, probes, _tasks: tasks.map(AbortOnDropHandle::new) })
     }
 
     /// The next position as far as it is known. `None` until the tail has first caught up.
@@ -75,6 +80,18 @@ impl Tail {
     /// Fails if the log cannot be read or was replaced.
     pub async fn head(&self) -> Result<u64, Error> {
         self.wait_for(self.topic.refresh().await?.last).await?;
+        Ok(self.progress.borrow().counter.counted())
+    }
+
+    /// Like [`Self::head`], with one round trip if it is called often.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read.
+    pub async fn probed_head(&self) -> Result<u64, Error> {
+        let busy = || Error::Unreachable(format!("topic {}: too many requests for its end", self.topic.name));
+        let (request, last) = oneshot::channel();
+        self.probes.try_send(request).map_err(|_| busy())?;
+        self.wait_for(last.await.map_err(|_| busy())??).await?;
         Ok(self.progress.borrow().counter.counted())
     }
 

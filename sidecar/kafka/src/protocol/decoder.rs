@@ -30,6 +30,14 @@ impl Decoder {
         Ok(self.0.try_get_i32()?)
     }
 
+    pub(crate) fn i64(&mut self) -> Result<i64, Failure> {
+        Ok(self.0.try_get_i64()?)
+    }
+
+    pub(crate) fn bool(&mut self) -> Result<bool, Failure> {
+        Ok(self.0.try_get_u8()? != 0)
+    }
+
     pub(crate) fn f64(&mut self) -> Result<f64, Failure> {
         Ok(self.0.try_get_f64()?)
     }

@@ -26,7 +26,9 @@ impl Failure {
         let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
         let detail = message.filter(|text| !text.is_empty()).map_or_else(|| error.to_string(), str::to_owned);
         Err(match error {
-            ResponseError::ClusterAuthorizationFailed => Self::Unauthorized,
+            ResponseError::ClusterAuthorizationFailed | ResponseError::TopicAuthorizationFailed => {
+                Self::Unauthorized
+            }
             ResponseError::SaslAuthenticationFailed
             | ResponseError::UnsupportedSaslMechanism
             | ResponseError::IllegalSaslState => Self::Unauthenticated(detail),

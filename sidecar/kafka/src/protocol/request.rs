@@ -1,8 +1,8 @@
 //! The requests that this client sends, with their API keys and versions.
 
 use kafka_protocol::messages::{
-    AlterClientQuotasRequest, ApiKey, ApiVersionsRequest, DescribeClientQuotasRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
+    AlterClientQuotasRequest, ApiKey, ApiVersionsRequest, DescribeClientQuotasRequest, ListOffsetsRequest,
+    MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 
@@ -33,4 +33,16 @@ impl Request for DescribeClientQuotasRequest {
 
 impl Request for AlterClientQuotasRequest {
     const KEY: ApiKey = ApiKey::AlterClientQuotas;
+}
+
+impl Request for MetadataRequest {
+    const KEY: ApiKey = ApiKey::Metadata;
+    /// The first version with the leader's epoch.
+    const VERSION: i16 = 7;
+}
+
+impl Request for ListOffsetsRequest {
+    const KEY: ApiKey = ApiKey::ListOffsets;
+    /// The first version in which a new leader says that its high watermark may be behind its predecessor's.
+    const VERSION: i16 = 5;
 }

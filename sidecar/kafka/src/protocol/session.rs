@@ -1,4 +1,4 @@
-//! Sends one request to the first bootstrap server that can serve it, on a new connection.
+//! Opens connections, and sends a single request to the first bootstrap server that can serve it.
 
 use std::sync::Arc;
 
@@ -31,14 +31,7 @@ pub(crate) async fn request<R: Request, T>(
     let connector = connector(connection, &attempt).await?;
     let mut reported = Failure::Timeout;
     for server in &connection.bootstrap_servers {
-        let exchange = async {
-            let mut channel = connect(server, connector.as_ref(), &connection.client_id).await?;
-            check_version(&mut channel, R::KEY, R::VERSION).await?;
-            if let Some(credentials) = &connection.sasl {
-                sasl::authenticate(&mut channel, credentials).await?;
-            }
-            channel.call(request).await
-        };
+        let exchange = async { open::<R>(connection, connector.as_ref(), server).await?.call(request).await };
         let response = tokio::time::timeout(attempt.timeout, Box::pin(exchange)).await;
         match response.unwrap_or(Err(Failure::Timeout)).and_then(&parse) {
             Ok(parsed) => return Ok(parsed),
@@ -55,7 +48,21 @@ pub(crate) async fn request<R: Request, T>(
     Err(reported.into_error(attempt))
 }
 
-async fn connector(connection: &Connection, attempt: &Attempt) -> Result<Option<TlsConnector>> {
+/// Connects to a broker that supports the request `R`, and authenticates.
+pub(crate) async fn open<R: Request>(
+    connection: &Connection,
+    tls: Option<&TlsConnector>,
+    server: &str,
+) -> Result<Channel, Failure> {
+    let mut channel = connect(server, tls, &connection.client_id).await?;
+    check_version(&mut channel, R::KEY, R::VERSION).await?;
+    if let Some(credentials) = &connection.sasl {
+        sasl::authenticate(&mut channel, credentials).await?;
+    }
+    Ok(channel)
+}
+
+pub(crate) async fn connector(connection: &Connection, attempt: &Attempt) -> Result<Option<TlsConnector>> {
     let Some(settings) = connection.tls.clone() else { return Ok(None) };
     let building = tokio::task::spawn_blocking(move || tls::config(&settings));
     let attempt_name = attempt.action.clone();
