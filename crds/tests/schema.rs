@@ -53,7 +53,8 @@ spec:
     let app = json!({"port": 8181, "overdueAfter": "30s", "maxAttempts": 8, "onPoison": "Halt"});
     assert_eq!(agents[0]["app"], app);
     assert_eq!(agents[0]["digest"], "Outcome");
-    assert_eq!(agents[0]["replicate"]["reads"], "Local");
+    // The operator chooses it by the pods' level.
+    assert_eq!(agents[0]["replicate"].get("reads"), None);
     assert_eq!(agents[0]["replicate"]["rules"][0]["idempotent"], false);
     assert_eq!(agents[0]["replicate"]["service"]["port"], 80);
     assert_eq!(agents[1]["apply"]["idempotent"], false);

@@ -25,6 +25,7 @@ use crate::config::watcher::ConfigUpdates;
 use crate::hook::direct_calls;
 use crate::log::Log;
 use crate::log::failures::BlockedOperations;
+use crate::proposal::acknowledgments::Acknowledgments;
 use crate::proposal::{self, Proposer, barrier};
 use crate::replica::{self, ApplicationHealth, Progress};
 use crate::telemetry::metrics::Metrics;
@@ -55,6 +56,8 @@ pub struct Engine {
     pub proposer: Proposer,
     /// Handles read barriers.
     pub barriers: barrier::Handle,
+    /// Handles reads that include every acknowledged write.
+    pub acknowledgments: Acknowledgments,
 }
 
 /// State shared by all listeners. Cheap to clone.

@@ -220,7 +220,7 @@ mod tests {
             serde_json::from_value(class).unwrap()
         };
         let apply = |path: &str| json!({"apply": {"path": path}});
-        let replicate = json!({"replicate": {"rules": [], "reads": "Local"}});
+        let replicate = json!({"replicate": {"rules": [], "reads": "Acknowledged"}});
         let pod = parse(&["--app-port", "80", "--apply-path", "/a"]);
         for updated in [class(80, apply("/b")), class(81, apply("/a")), class(80, replicate.clone())] {
             assert_eq!(pod.override_class(updated), class(80, apply("/a")));

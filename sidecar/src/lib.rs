@@ -22,7 +22,7 @@
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
 //! | [`telemetry`] | Metrics and tracing |
 //! | [`config`] | Flags, the sidecar configuration and credentials |
-//! | [`proposal`] | Proposals, quotas and read barriers |
+//! | [`proposal`] | Proposals, quotas, and what reads wait for |
 //! | `upstream` | Calls to upstreams through circuit breakers |
 //! | `features` | Handovers, recorded calls, events, subscriptions, schedules, counters and backtests |
 //! | `backup` | The export file: writing, verifying and importing it |

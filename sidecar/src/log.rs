@@ -62,6 +62,12 @@ pub trait Log: Send + Sync + fmt::Debug {
     /// it.
     async fn head(&self) -> Result<Position, Error>;
 
+    /// Like [`Log::head`], for every read of a client. It MUST be cheap, and SHOULD also be current if the server that
+    /// answers has just been replaced.
+    async fn confirmed_head(&self) -> Result<Position, Error> {
+        self.head().await
+    }
+
     /// Returns a read barrier: a position above every entry that any writer committed before the call, even
     /// if this handle has not seen the entry yet.
     ///

@@ -23,6 +23,7 @@ use crate::scale::Scale;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::trace::Tracing;
 
+pub mod acknowledgments;
 pub mod barrier;
 mod deadline;
 mod enrich;
@@ -40,6 +41,7 @@ mod submission;
 mod tests;
 mod write_gate;
 
+use acknowledgments::Acknowledgments;
 pub use deadline::DEFAULT_WAIT;
 pub(crate) use deadline::MAX_WAIT;
 pub(crate) use deadline::Renewals;
@@ -157,6 +159,7 @@ pub struct Proposer {
     gate: WriteGate,
     renewals: Renewals,
     own_commands: OwnCommands,
+    acknowledgments: Option<Acknowledgments>,
     queue: Queue,
     /// `None` without `spec.overload`.
     overload: watch::Receiver<Option<Overload>>,
@@ -205,6 +208,7 @@ impl Proposer {
             gate: WriteGate::default(),
             renewals: Renewals::default(),
             own_commands: OwnCommands::default(),
+            acknowledgments: None,
         }
     }
 
@@ -236,6 +240,11 @@ impl Proposer {
     /// Lets this pod be the first to claim the recorded calls of its commands.
     pub(crate) fn with_own_commands(self, own_commands: OwnCommands) -> Self {
         Self { own_commands, ..self }
+    }
+
+    /// Tells reads about this agent's commands and responses.
+    pub(crate) fn with_acknowledgments(self, acknowledgments: Acknowledgments) -> Self {
+        Self { acknowledgments: Some(acknowledgments), ..self }
     }
 
     /// Sets the queue's settings, the maximum number of commands in a delivery, and where it learns their speed.
@@ -326,10 +335,25 @@ impl Proposer {
         // Check pending commands first, so that one applied between the two lookups is found by the second.
         let ordered = self.pending.position(&identity);
         Ok(match (self.replica.known(&identity).await?, ordered) {
-            (Some(known), _) => CommandState::Applied(known),
+            (Some(known), _) => {
+                self.acknowledge(&identity.id, known.position).await?;
+                CommandState::Applied(known)
+            }
             (None, Some(position)) => CommandState::Ordered(position),
             (None, None) => CommandState::Unknown,
         })
+    }
+
+    /// Makes later reads at every agent wait for the command at `position`, whose outcome a client is about to get.
+    async fn acknowledge(&self, id: &str, position: Position) -> Result<(), Error> {
+        match &self.acknowledgments {
+            Some(acknowledgments) if !acknowledgments.acknowledge(position).await => {
+                let why =
+                    "it is applied here, but the log is unavailable, so other agents' reads could miss it";
+                Err(Error::NotApplied { id: id.to_owned(), position, why: why.into() })
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// The first position that the replica has not processed.

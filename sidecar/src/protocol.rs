@@ -2,6 +2,7 @@
 //!
 //! Every agent derives the same result from the same entries, so a change here usually needs a protocol level.
 
+pub(crate) mod acknowledgments;
 pub(crate) mod call_entries;
 pub(crate) mod call_request;
 pub(crate) mod calls;

@@ -2,7 +2,7 @@
 //! simulated surroundings. Not a stable API.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::comparison::Comparison;
@@ -30,6 +30,7 @@ use crate::features::handover::{Handover, Participant};
 use crate::features::subscriptions::session::Session;
 use crate::features::subscriptions::{AgentFacts, Subscriptions};
 use crate::log::Log;
+use crate::proposal::acknowledgments::Acknowledgments;
 use crate::replica::{
     self, Handle, HistoryWriter, Journal, Options, Progress, Replica, SnapshotAccess, StateChecker, Wiring,
 };
@@ -104,6 +105,7 @@ pub struct Sidecar {
     subscriptions: Subscriptions,
     calls: Arc<Calls>,
     handover: Arc<Handover>,
+    acknowledgments: OnceLock<Acknowledgments>,
     skips: watch::Sender<Skips>,
     unaffected: Mutex<UnaffectedClasses>,
     accepted_replay: watch::Sender<Option<Position>>,
@@ -212,6 +214,7 @@ impl Sidecar {
             subscriptions,
             calls,
             handover,
+            acknowledgments: OnceLock::new(),
             skips,
             unaffected: Mutex::default(),
             accepted_replay,
@@ -265,6 +268,26 @@ impl Sidecar {
             handover.run(&replica).await;
             "the handover task ended".into()
         })
+    }
+
+    /// Turns on reads that include every acknowledged write, and returns their task.
+    pub fn serve_reads(&self) -> Task {
+        let (acknowledgments, runner) = Acknowledgments::new(
+            self.pod.clone(),
+            self.class.clone(),
+            self.log.clone(),
+            self.replica.clone(),
+        );
+        self.acknowledgments.get_or_init(|| acknowledgments).set_enabled(true);
+        Box::pin(async move {
+            Box::pin(runner.run()).await;
+            "the reads' task ended".into()
+        })
+    }
+
+    /// Set after [`Self::serve_reads`].
+    pub fn acknowledgments(&self) -> Option<&Acknowledgments> {
+        self.acknowledgments.get()
     }
 
     /// The task that appends and sends the events of subscriptions.

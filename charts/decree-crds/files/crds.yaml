@@ -217,9 +217,10 @@ spec:
                           type: integer
                         onDivergence:
                           description: |-
-                            What to do when agents diverge. Report: only set the `Diverged` condition. Withdraw: also take each agent that a
-                            majority contradicts out of its Service, and all but one in a tie. Rebuild: also evict each agent whose digest or
-                            state differs from that of a majority of its class, so that it is rebuilt from the log. Default: Withdraw.
+                            What to do when agents diverge. Report: only set the `Diverged` condition, and let an agent serve whose replay
+                            differs from the history. Withdraw: also take each agent that a majority contradicts out of its Service, and all
+                            but one in a tie. Rebuild: also evict each agent whose digest or state differs from that of a majority of its
+                            class, so that it is rebuilt from the log. Default: Withdraw.
                           enum:
                           - Report
                           - Withdraw
@@ -800,12 +801,15 @@ spec:
                           type: boolean
                         reads:
                           description: |-
-                            Read consistency for requests that match no rule. Local: proxied immediately, so the response may be
-                            stale. Barrier: proxied once this agent has applied everything ordered before the request, so the read
-                            is linearizable. Clients can override this with the `Decree-Read` header. Default: Local.
+                            Read consistency for requests that match no rule. Acknowledged: the read reflects every write whose response
+                            had ended before it began, and gets 503 without a quorum. Local: proxied immediately, so the response may be
+                            stale. Barrier: also waits for commands that are still running, so the read is linearizable. Clients can
+                            override this with the `Decree-Read` header. Default: Acknowledged.
                           enum:
+                          - Acknowledged
                           - Local
                           - Barrier
+                          nullable: true
                           type: string
                         rules:
                           description: |-

@@ -268,9 +268,10 @@ pub enum OnPoison {
     Skip,
 }
 
-/// What to do when agents diverge. Report: only set the `Diverged` condition. Withdraw: also take each agent that a
-/// majority contradicts out of its Service, and all but one in a tie. Rebuild: also evict each agent whose digest or
-/// state differs from that of a majority of its class, so that it is rebuilt from the log. Default: Withdraw.
+/// What to do when agents diverge. Report: only set the `Diverged` condition, and let an agent serve whose replay
+/// differs from the history. Withdraw: also take each agent that a majority contradicts out of its Service, and all
+/// but one in a tie. Rebuild: also evict each agent whose digest or state differs from that of a majority of its
+/// class, so that it is rebuilt from the log. Default: Withdraw.
 #[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnDivergence {
     /// Only report it.
@@ -360,11 +361,10 @@ pub struct Replicate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub pass_through: Vec<PassThrough>,
-    /// Read consistency for requests that match no rule. Local: proxied immediately, so the response may be
-    /// stale. Barrier: proxied once this agent has applied everything ordered before the request, so the read
-    /// is linearizable. Clients can override this with the `Decree-Read` header. Default: Local.
-    #[serde(default)]
-    pub reads: Reads,
+    // `kubectl explain` shows the enum's doc comment instead of this one.
+    /// Read consistency for requests that match no rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reads: Option<Reads>,
     /// Service that the operator creates in front of this class's sidecars. Default: no Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
@@ -541,11 +541,15 @@ pub struct Exception {
     pub values: Vec<String>,
 }
 
-/// Read consistency level.
-#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Read consistency for requests that match no rule. Acknowledged: the read reflects every write whose response
+/// had ended before it began, and gets 503 without a quorum. Local: proxied immediately, so the response may be
+/// stale. Barrier: also waits for commands that are still running, so the read is linearizable. Clients can
+/// override this with the `Decree-Read` header. Default: Acknowledged.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reads {
+    /// Wait until the local application has every acknowledged write.
+    Acknowledged,
     /// Read from the local application immediately. Fast, but possibly stale.
-    #[default]
     Local,
     /// Wait until everything ordered before the request is applied locally. Linearizable.
     Barrier,

@@ -373,6 +373,7 @@ pub enum Mode {
         /// Request rules. The first match wins.
         rules: Vec<Rule>,
         /// Default read consistency.
+        #[serde(default)]
         reads: Reads,
     },
     /// Each command is POSTed to this path.
@@ -385,8 +386,10 @@ pub enum Mode {
 /// Read consistency for proxied requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reads {
-    /// Read from the local application immediately.
+    /// Wait until the local application has every write that a client has seen acknowledged. Needs level 23.
     #[default]
+    Acknowledged,
+    /// Read from the local application immediately.
     Local,
     /// Wait for a read barrier first. Linearizable.
     Barrier,

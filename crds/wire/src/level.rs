@@ -80,6 +80,8 @@ pub enum LogCapability {
     StrictReplays,
     /// Settings and the notes of handovers can record a class's [code](crate::code).
     CodeHashes,
+    /// A read includes every acknowledged write by default, and agents tell it in notes which commands it need not wait for.
+    AcknowledgedReads,
 }
 
 impl LogCapability {
@@ -106,6 +108,7 @@ impl LogCapability {
             | Self::PreparedHandovers
             | Self::StrictReplays
             | Self::CodeHashes
+            | Self::AcknowledgedReads
             | Self::DedicatedVoters => 23,
         }
     }

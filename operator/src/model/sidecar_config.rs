@@ -7,7 +7,10 @@ use std::time::Duration;
 use decree_crds::DecisionEngine;
 use decree_wire::OLDEST_WRITTEN_LEVEL;
 use decree_wire::document::group::Group;
-use decree_wire::document::{Class, ClientCertificate, Document, Kafka, OAuth, Pulsar, Sasl, Tls, file};
+use decree_wire::document::{
+    Class, ClientCertificate, Document, Kafka, Mode, OAuth, Pulsar, Reads, Sasl, Tls, file,
+};
+use decree_wire::level::LogCapability;
 
 use crate::model::spec::{self, Backend, Engine};
 
@@ -57,6 +60,18 @@ pub fn render(object: &DecisionEngine, engine: &Engine, cluster: &str, log: Log)
         heartbeat_ms: milliseconds(*heartbeat),
         features: features.clone(),
         ..options::render(object)
+    }
+}
+
+/// Sets the level of a configuration, and replaces what the sidecars of that level cannot read.
+pub fn set_level(document: &mut Document, level: u32) {
+    document.level = level;
+    for class in &mut document.classes {
+        if let Mode::Replicate { reads: reads @ Reads::Acknowledged, .. } = &mut class.mode
+            && !LogCapability::AcknowledgedReads.is_in(level)
+        {
+            *reads = Reads::Local;
+        }
     }
 }
 

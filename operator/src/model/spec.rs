@@ -255,7 +255,7 @@ pub(crate) fn example() -> Engine {
             overdue_after: Duration::from_secs(30),
             mode: Mode::Replicate {
                 rules: vec![Rule { methods: vec!["PUT".into()], path_prefix: "/v1/".into() }],
-                reads: Reads::Local,
+                reads: Reads::Acknowledged,
             },
             deliver_headers: None,
             service: Some(Service { name: "policy".into(), port: 80 }),

@@ -22,7 +22,7 @@
 //!   long. The application serves normally until its SIGTERM arrives after the sleep.
 //! - With handovers, the last active agents save a final snapshot before they count as flushed.
 //! - The commands with recorded calls that are running then may finish, until the grace period is nearly over.
-//! - Reads are forwarded until SIGTERM.
+//! - Local reads are forwarded until SIGTERM. Others need the replica, so they get 503 once it has stopped.
 //! - A voter keeps voting until the group removes it or the grace period is nearly over. Its disk is deleted
 //!   with the pod, and a rollout must not cost the group its quorum.
 

@@ -153,6 +153,11 @@ impl HttpApp {
         self.shared.hook.guard(position, fields);
     }
 
+    /// The hook's token, if the loaded hook can set a read's clock.
+    pub(crate) fn hook_token_for_reads(&self) -> Option<&str> {
+        self.shared.hook.token_for_reads()
+    }
+
     /// Passes the routes of `recording` to the hook in the next delivery of `position`.
     pub(crate) fn route_delivery(&self, position: Position, recording: Recording<'_>) {
         self.shared.hook.routes.prepare(position, recording);

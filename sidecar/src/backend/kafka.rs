@@ -5,10 +5,12 @@
 //!
 //! Kafka orders records only within a partition, which is why the log has only one.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_kafka::{Admin, Connection, NO_TOPIC_ID, Producer, ProducerSettings, ReaderSettings};
+use decree_kafka::{Admin, Connection, HeadReader, NO_TOPIC_ID, Producer, ProducerSettings, ReaderSettings};
+use decree_wire::control::{Barrier, Control};
 use decree_wire::entry::Entry;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record;
@@ -50,6 +52,9 @@ pub struct KafkaLog {
     settings: Settings,
     admin: Admin,
     producer: Producer,
+    heads: HeadReader,
+    /// `heads` does not work with these brokers.
+    appends_for_reads: AtomicBool,
     /// The most recently fetched topic ID. Readers are pinned to it.
     id: Mutex<Option<String>>,
 }
@@ -64,7 +69,9 @@ impl KafkaLog {
         let admin = Admin::open(&settings.connection, ADMIN_TIMEOUT).map_err(error::error)?;
         let limits = ProducerSettings { queue_kbytes: QUEUE_KBYTES, ..ProducerSettings::default() };
         let producer = Producer::open(&settings.connection, &limits).map_err(error::error)?;
-        Ok(Self { settings, admin, producer, id: Mutex::new(None) })
+        let heads = HeadReader::new(settings.connection.clone(), settings.topic.clone(), ADMIN_TIMEOUT);
+        let appends_for_reads = AtomicBool::new(false);
+        Ok(Self { settings, admin, producer, heads, appends_for_reads, id: Mutex::new(None) })
     }
 
     /// Returns the producer so that other writers to the same brokers can share its threads and buffers.
@@ -131,6 +138,23 @@ impl Log for KafkaLog {
     async fn head(&self) -> Result<Position, Error> {
         let watermarks = self.admin.watermarks(&self.settings.topic).await.map_err(error::error)?;
         convert::position(watermarks.high)
+    }
+
+    async fn confirmed_head(&self) -> Result<Position, Error> {
+        use decree_kafka::Error::{Invalid, Untrusted, Unusable};
+        if !self.appends_for_reads.load(Ordering::Relaxed) {
+            match self.heads.read().await {
+                // librdkafka accepts more than that client does, such as a certificate with only a common name.
+                Err(error @ (Untrusted { .. } | Unusable { .. } | Invalid { .. })) => {
+                    self.head().await?;
+                    tracing::warn!(%error, "cannot confirm the log's head, so reads append barrier entries");
+                    self.appends_for_reads.store(true, Ordering::Relaxed);
+                }
+                head => return convert::position(head.map_err(error::error)?),
+            }
+        }
+        let barrier = Barrier { agent: self.settings.connection.client_id.clone() };
+        Ok(self.append(&NewEntry::Control(Control::Barrier(barrier))).await?.next())
     }
 
     async fn incarnation(&self) -> Result<Incarnation, Error> {

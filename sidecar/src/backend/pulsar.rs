@@ -92,6 +92,10 @@ impl Log for PulsarLog {
         Ok(Position(self.tail().await?.head().await?))
     }
 
+    async fn confirmed_head(&self) -> Result<Position, Error> {
+        Ok(Position(self.tail().await?.probed_head().await?))
+    }
+
     async fn incarnation(&self) -> Result<Incarnation, Error> {
         Ok(Incarnation(LogTopic::find(&self.connection, &self.topic).await?.id))
     }

@@ -250,7 +250,7 @@ impl RaftLog {
         let stop = CancellationToken::new();
         let sequencer = Arc::new(Sequencer::new(node.clone()));
         let (append_batcher, appends) = append::AppendBatcher::new(node.clone(), sequencer.clone());
-        let (head_batcher, head) = read_index::ReadIndexBatcher::new(node.clone());
+        let (head_batcher, head) = read_index::ReadIndexBatcher::new(node.clone(), fence.clone());
         tasks.spawn(erase(append_batcher.run(stop.clone())));
         tasks.spawn(erase(head_batcher.run(stop.clone())));
         let task_node = node.clone();

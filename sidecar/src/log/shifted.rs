@@ -65,6 +65,10 @@ impl Log for ShiftedLog {
         Ok(self.shift.add(self.inner.head().await?))
     }
 
+    async fn confirmed_head(&self) -> Result<Position, Error> {
+        Ok(self.shift.add(self.inner.confirmed_head().await?))
+    }
+
     async fn barrier(&self) -> Result<Option<Position>, Error> {
         Ok(self.inner.barrier().await?.map(|offset| self.shift.add(offset)))
     }

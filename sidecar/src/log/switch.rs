@@ -52,6 +52,10 @@ impl Log for SwitchableLog {
         self.current().head().await
     }
 
+    async fn confirmed_head(&self) -> Result<Position, Error> {
+        self.current().confirmed_head().await
+    }
+
     async fn barrier(&self) -> Result<Option<Position>, Error> {
         self.current().barrier().await
     }

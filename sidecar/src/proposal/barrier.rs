@@ -68,7 +68,7 @@ pub enum Error {
     #[error("this agent is shutting down; use another agent")]
     Ended,
     /// The log could not provide a position for the barrier.
-    #[error("cannot get a barrier position: {0}; try again, or read locally")]
+    #[error("cannot get the end of the log: {0}; try again, or read locally")]
     Log(#[from] log::Error),
 }
 
@@ -134,8 +134,7 @@ impl Handle {
         key: Option<Key>,
         headers: &HeaderMap,
     ) -> Result<(), Error> {
-        let caller = headers.get(COMMAND).and_then(|mark| marked_position(mark.as_bytes()));
-        let end = caller.map_or(last.next(), |caller| caller.min(last.next()));
+        let end = calling_command(headers).map_or(last.next(), |caller| caller.min(last.next()));
         self.replica.wait_for_effects(Position(0)..end, key).await.map_err(Error::Halted)
     }
 
@@ -245,6 +244,11 @@ impl Handle {
     }
 }
 
+/// The command whose handler has sent a request with these `headers`.
+pub(crate) fn calling_command(headers: &HeaderMap) -> Option<Position> {
+    marked_position(headers.get(COMMAND)?.as_bytes())
+}
+
 /// The task that runs barriers.
 #[derive(Debug)]
 pub struct Barriers {
@@ -327,7 +331,7 @@ impl Runner {
     }
 }
 
-fn require_passed(resolution: Result<Resolution, replica::Error>) -> Result<(), Error> {
+pub(super) fn require_passed(resolution: Result<Resolution, replica::Error>) -> Result<(), Error> {
     match resolution {
         Ok(Resolution::Halted(trouble)) => Err(Error::Halted(trouble)),
         Ok(Resolution::TooManyWaiters) => Err(Error::Busy),

@@ -114,6 +114,11 @@ impl Proposer {
             result =
                 self.resolve_retry(&retry, result).await.and_then(|response| require_owner(response, caller));
         }
+        if let Ok(ProposalResponse { id, position, outcome: Some(_), .. }) = &result
+            && let Err(error) = self.acknowledge(id, *position).await
+        {
+            result = Err(error);
+        }
         let result = result.and_then(require_body);
         if let Ok(ProposalResponse { position, outcome: Some(_), .. }) = &result {
             self.replica.history().acknowledge(*position);

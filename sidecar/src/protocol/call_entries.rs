@@ -2,6 +2,7 @@
 //!
 //! A streamed answer can take an entry for each token, and would otherwise push identities out of the window within
 //! minutes. The entries are counted in a few segments, so the window can be a little longer than it has to be.
+//! The notes that reads cause count in the same way.
 
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@
 //! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
 //! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`,
-//! a revision's `code`, prepared handovers, `agreement` and `unrecordedCalls`.
+//! a revision's `code`, prepared handovers, `agreement`, `unrecordedCalls`, `readWaits`, `unacknowledged` and `acknowledging`.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
@@ -72,6 +72,12 @@ pub(crate) enum Content {
     /// Renewals and responses for several calls, each of which was claimed with one of the notes above.
     CallBatch(Vec<CallUpdate>),
     HandlersEnded(EndedHandlers),
+    /// A read waits behind an earlier command. See [`super::acknowledgments`] for this note and the next two.
+    ReadWaits {},
+    /// The agent has proposed these commands, and appends [`Self::Acknowledging`] before it acknowledges one.
+    Unacknowledged(Vec<Position>),
+    /// Clients are about to get the outcomes of these commands.
+    Acknowledging(Vec<Position>),
     Handover(HandoverNote),
     Ballot(Ballot),
     Comparison(Comparison),
@@ -550,10 +556,18 @@ impl Note {
 
     /// Whether an entry is a note about recorded calls, for any class. It parses no note.
     pub(crate) fn is_about_calls(body: &Body) -> bool {
+        Self::is_of_kind(body, &["call\"", "keyedCall\"", "handlerCall\"", "callBatch\""])
+    }
+
+    /// The same for the notes about [acknowledgments](super::acknowledgments).
+    pub(crate) fn is_about_acknowledgments(body: &Body) -> bool {
+        Self::is_of_kind(body, &["readWaits\"", "unacknowledged\"", "acknowledging\""])
+    }
+
+    fn is_of_kind(body: &Body, kinds: &[&str]) -> bool {
         let Body::Control(Control::Barrier(barrier)) = body else { return false };
         // The kind follows the class, whose name has no comma.
         let kind = barrier.agent.split_once(" {\"class\":").and_then(|(_, rest)| rest.split_once(",\""));
-        let kinds = ["call\"", "keyedCall\"", "handlerCall\"", "callBatch\""];
         kind.is_some_and(|(_, rest)| kinds.iter().any(|kind| rest.starts_with(kind)))
     }
 

@@ -272,6 +272,10 @@ impl History {
         self.acknowledged = Some((newest, Instant::now()));
     }
 
+    pub(super) fn has_recorded(&self, position: Position) -> bool {
+        self.observed >= Some(position)
+    }
+
     /// Forgets every digest, because a new generation begins. Statuses are still checked.
     pub(super) fn reset_digests(&mut self) {
         for command in &mut self.commands {

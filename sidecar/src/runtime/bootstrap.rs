@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
-use decree_wire::document::{Class, Document, Mode, Order};
+use decree_wire::document::{Class, Document, Mode, Order, Reads};
 use decree_wire::position::Incarnation;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +28,7 @@ use crate::features::counters::LogAccess;
 use crate::features::event_wiring;
 use crate::log::Log;
 use crate::proposal::Proposer;
+use crate::proposal::acknowledgments::{self, Acknowledgments};
 use crate::proposal::barrier::Barriers;
 use crate::replica::{self, Replica, Wiring};
 use crate::telemetry::metrics::timed::TimedApp;
@@ -127,7 +128,7 @@ pub async fn run(
     let checks = LiveChecks::default();
     checks.update(&agent, &class);
     let wiring = wiring::wire(&agent, &class, &locations, &log, &app, &checks);
-    let (replica, barriers) =
+    let (replica, reads) =
         open_engine(&agent, &locations, &document, &class, dependencies, &live_config, wiring)?;
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
@@ -163,7 +164,7 @@ pub async fn run(
         #[cfg(not(feature = "kafka"))]
         let emitting = async {};
         let tasks = stop.run_until_cancelled(Box::pin(background::run(&agent, &engine, &class.name)));
-        tokio::join!(barriers.run(stop.clone()), live, tasks, emitting);
+        tokio::join!(reads.run(stop.clone()), live, tasks, emitting);
         Ok(())
     };
     tokio::try_join!(replica, backend_task, background)?;
@@ -192,6 +193,24 @@ pub struct LiveConfig {
     pub skips: watch::Sender<Skips>,
 }
 
+/// The tasks that reads wait for.
+#[derive(Debug)]
+pub struct ReadTasks(Barriers, acknowledgments::Runner);
+
+impl ReadTasks {
+    /// Runs until `stop` is canceled.
+    pub async fn run(self, stop: CancellationToken) {
+        let Self(barriers, acknowledgments) = self;
+        tokio::join!(barriers.run(stop.clone()), stop.run_until_cancelled(Box::pin(acknowledgments.run())));
+    }
+}
+
+fn configure_reads(acknowledgments: &Acknowledgments, document: &Document) {
+    let has_them = |class: &Class| matches!(class.mode, Mode::Replicate { reads: Reads::Acknowledged, .. });
+    acknowledgments.set_enabled(document.classes.iter().any(has_them));
+    acknowledgments.set_only_class(document.classes.len() == 1);
+}
+
 /// Opens a replica whose only features are events and subscriptions, and registers the engine with the agent. The
 /// caller must run both returned values.
 ///
@@ -204,7 +223,7 @@ pub fn open(
     class: &Class,
     dependencies: Dependencies,
     live_config: &LiveConfig,
-) -> Result<(Replica, Barriers), Error> {
+) -> Result<(Replica, ReadTasks), Error> {
     let wiring = event_wiring(&agent.features().events, &agent.features().subscriptions);
     open_engine(agent, locations, document, class, dependencies, live_config, wiring)
 }
@@ -217,7 +236,7 @@ fn open_engine(
     Dependencies { log, app, life: detector }: Dependencies,
     live_config: &LiveConfig,
     wiring: Wiring,
-) -> Result<(Replica, Barriers), Error> {
+) -> Result<(Replica, ReadTasks), Error> {
     let timed = Arc::new(TimedApp::new(app, agent.metrics().clone()));
     let speed = timed.speed();
     let features = agent.features();
@@ -228,6 +247,9 @@ fn open_engine(
     traced.watch(handle.progress());
     features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
+    let (acknowledgments, runner) =
+        Acknowledgments::new(agent.pod().name.clone(), class.name.clone(), log.clone(), handle.clone());
+    configure_reads(&acknowledgments, document);
     let name = document.engine.clone();
     let version = agent.pod().version;
     agent.set_engine(Engine {
@@ -242,6 +264,7 @@ fn open_engine(
         .with(features.quota.clone(), features.tracing.clone(), queues)
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
+        .with_acknowledgments(acknowledgments.clone())
         .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
         .with_own_commands(features.calls.get().map(|calls| calls.own_commands()).unwrap_or_default())
         .with_queue(features.overload.subscribe(), replica.max_batch(), speed)
@@ -251,8 +274,9 @@ fn open_engine(
         log,
         replica: handle,
         barriers: barrier,
+        acknowledgments,
     });
-    Ok((replica, barriers))
+    Ok((replica, ReadTasks(barriers, runner)))
 }
 
 /// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.
@@ -302,6 +326,9 @@ async fn apply_config_updates(
         let document = config_updates.borrow_and_update().current.clone();
         let configured = document.as_ref().and_then(|document| incarnation(agent, document));
         if let Some(document) = &document {
+            if let Some(engine) = agent.engine() {
+                configure_reads(&engine.acknowledgments, document);
+            }
             skips.send_if_modified(|known| {
                 let changed = *known != document.skips;
                 known.clone_from(&document.skips);

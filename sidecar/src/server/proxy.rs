@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use decree_wire::attributes::header::{ID, IDEMPOTENCY_KEY, READ};
+use decree_wire::attributes::header::{ID, IDEMPOTENCY_KEY};
 use decree_wire::document::proxy::Proxy as Settings;
 use decree_wire::document::snapshots::Source;
 use decree_wire::document::{Mode, Reads, Rule};
@@ -40,6 +40,7 @@ mod jwt;
 mod last_write;
 mod order;
 mod pool;
+mod read_clock;
 mod reads;
 mod refusal;
 mod relay;
@@ -55,7 +56,6 @@ use exceptions::Verdict;
 use forward::Forwarder;
 #[doc(hidden)]
 pub use jwt::KeySet;
-use last_write::LastWrite;
 use pool::Destination;
 use relay::Relay;
 use upgrade::Tunnels;
@@ -235,7 +235,7 @@ impl Proxy {
             };
             if !is_exempt {
                 // Boxed, so that reads do not allocate and copy this large future.
-                return Box::pin(self.order(parts, body, &class.proxy, jwt.as_deref())).await;
+                return Box::pin(self.order(parts, body, &class.proxy, reads, jwt.as_deref())).await;
             }
             request = Request::from_parts(parts, body.into_body());
         }
@@ -302,24 +302,18 @@ impl Proxy {
         let reads = reads::read_mode(&parts.headers, reads)?;
         let engine = self.agent.require_engine()?;
         let before = rebuilds(&engine);
-        let mut to = require_serving(&engine).and_then(|()| destination(&engine));
         let mut prefix = None;
-        if reads == Reads::Barrier && to.is_ok() {
+        let is_current = if let Err(problem) = require_serving(&engine) {
+            Err(problem)
+        } else if reads == Reads::Barrier {
             let passed =
                 Box::pin(engine.barriers.wait_for_read(&parts, prefer::timeout(&parts.headers))).await;
-            // The application may have restarted during the wait.
-            to = passed.map_err(Problem::from).and_then(|guard| {
-                prefix = guard;
-                destination(&engine)
-            });
-        } else if to.is_ok()
-            && let Some(write) = LastWrite::pending(&self.agent, &engine, &parts.headers)
-            // With `Decree-Read: local`, the client asks not to wait.
-            && !parts.headers.contains_key(READ)
-        {
-            let applied = Box::pin(write.wait(&engine, &parts.headers)).await;
-            to = applied.and_then(|()| destination(&engine));
-        }
+            passed.map(|guard| prefix = guard).map_err(Problem::from)
+        } else {
+            reads::wait_for_writes(&self.agent, &engine, &parts.headers, reads).await
+        };
+        // Only now, because the application may have restarted during the wait.
+        let to = is_current.and_then(|()| destination(&engine));
         let tunnel = self.tunnels.reserve(&mut parts)?;
         if self.relay.takes(&parts) {
             drop(prefix);
@@ -330,7 +324,8 @@ impl Proxy {
             }
             return Ok(response);
         }
-        let to = to?;
+        let mut to = to?;
+        to.guard = read_clock::header(&engine.replica, &to, &parts.headers).or(to.guard);
         let pending_request = engine.replica.track_pass_through();
         let mut response = match self.forward.send(&to, parts, body).await {
             Ok(response) => response,

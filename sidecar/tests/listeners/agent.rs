@@ -222,9 +222,9 @@ impl Running {
             expected: watch::Sender::new(Some(self.log.incarnation().await.unwrap())),
             skips: watch::Sender::default(),
         };
-        let (replica, barriers) =
+        let (replica, reads) =
             open(&self.agent, &locations, &document, &class, dependencies, &live_config).unwrap();
         let stop = self.stop.clone();
-        tokio::spawn(async move { tokio::join!(Box::pin(replica.run(stop.clone())), barriers.run(stop)) });
+        tokio::spawn(async move { tokio::join!(Box::pin(replica.run(stop.clone())), reads.run(stop)) });
     }
 }

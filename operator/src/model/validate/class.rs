@@ -43,8 +43,9 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         (Some(replicate), None) => Mode::Replicate {
             rules: replicate.rules.iter().map(rules::rule).collect(),
             reads: match replicate.reads {
-                Reads::Local => WireReads::Local,
-                Reads::Barrier => WireReads::Barrier,
+                None | Some(Reads::Acknowledged) => WireReads::Acknowledged,
+                Some(Reads::Local) => WireReads::Local,
+                Some(Reads::Barrier) => WireReads::Barrier,
             },
         },
         (None, Some(apply)) => Mode::Apply { path: apply.path.clone() },

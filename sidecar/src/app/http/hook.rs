@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use decree_wire::attributes::{header, name};
-use decree_wire::hook::{GENERATOR, PROBE_PATH, decode_entropy};
+use decree_wire::hook::{GENERATOR, GENERATOR_8, PROBE_PATH, decode_entropy};
 use decree_wire::position::Position;
 use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Request};
@@ -58,6 +58,11 @@ impl HookClient {
 
     pub(super) fn token(&self) -> Option<HeaderValue> {
         sensitive(self.installed.get()?.token().to_owned())
+    }
+
+    /// The token, if the loaded hook can set a read's clock.
+    pub(super) fn token_for_reads(&self) -> Option<&str> {
+        self.installed.get().filter(|_| self.supports(GENERATOR_8)).map(Installed::token)
     }
 
     /// The `decree-hook` header for one of the sidecar's own reads, during a replay.

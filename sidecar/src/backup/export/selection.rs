@@ -324,6 +324,9 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             !commands.is_empty()
         }
         Content::Behind {}
+        | Content::ReadWaits {}
+        | Content::Unacknowledged(_)
+        | Content::Acknowledging(_)
         | Content::Ballot(_)
         | Content::KeepsUp(_)
         | Content::Serves(_)

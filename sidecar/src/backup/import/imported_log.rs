@@ -74,6 +74,10 @@ impl Log for ImportedLog {
         self.0.own_log()?.0.head().await
     }
 
+    async fn confirmed_head(&self) -> Result<Position, Error> {
+        self.0.own_log()?.0.confirmed_head().await
+    }
+
     async fn barrier(&self) -> Result<Option<Position>, Error> {
         self.0.own_log()?.0.barrier().await
     }

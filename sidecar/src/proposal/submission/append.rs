@@ -78,6 +78,9 @@ impl Proposer {
                 Ok(Ok(position)) => {
                     self.pending.insert(key, position, self.next());
                     self.own_commands.record(position);
+                    if let Some(acknowledgments) = &self.acknowledgments {
+                        acknowledgments.record_proposal(position);
+                    }
                     self.appended_end.store(position.0 + 1, Ordering::Relaxed);
                     return Ok((position, unknown_result.is_some()));
                 }

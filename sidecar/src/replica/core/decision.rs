@@ -346,7 +346,8 @@ impl Decider {
         let settings = Arc::clone(&self.state.settings);
         self.state.log_time = self.state.log_time.max(input.entry.log_time);
         let is_call = Note::is_about_calls(&input.entry.body);
-        let is_uncounted = is_call && settings.log.has(LogCapability::UncountedCalls);
+        let is_uncounted = (is_call || Note::is_about_acknowledgments(&input.entry.body))
+            && settings.log.has(LogCapability::UncountedCalls);
         let start = self.state.call_entries.advance(position, is_uncounted, &settings.log);
         self.state.floor = self.state.floor.max(start);
         let is_proposed_by_class = matches!(&input.entry.body,

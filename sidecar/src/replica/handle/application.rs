@@ -1,13 +1,14 @@
 //! Tells the proxy whether the application's state is known, so that it may serve a read.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use decree_wire::heartbeat::Trouble;
 use http::HeaderValue;
 use tokio::time::Instant;
 
-use super::Handle;
+use super::{Handle, Progress};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
 use crate::replica::diagnosis;
@@ -66,6 +67,22 @@ impl Handle {
     /// The hook's header for a read, which makes every process refuse it but the one that holds the state of `instance`.
     pub(crate) fn read_guard(&self, instance: &InstanceId) -> Option<HeaderValue> {
         self.state.worker.get()?.read_header(instance)
+    }
+
+    /// The hook's token, if the hook can set a read's clock.
+    pub(crate) fn read_clock_token(&self) -> Option<&str> {
+        self.state.worker.get()?.read_clock_token()
+    }
+
+    /// The log time of the newest applied command, and the age of the oldest unapplied one that is younger than `limit`.
+    /// All are in milliseconds.
+    pub(crate) fn read_horizon(&self, now: i64, limit: i64) -> (i64, i64) {
+        let newest = self.log().time().max(self.state.read_gate.newest_early.load(Ordering::Relaxed));
+        let is_caught_up = self.with_progress(Progress::caught_up);
+        let status = self.state.status.read();
+        let next = status.catch_up.log_time.filter(|_| !is_caught_up).map(|time| now.saturating_sub(time));
+        let running = status.delivery.lanes.values().map(|lane| lane.since.elapsed().as_millis() as i64);
+        (newest, next.into_iter().chain(running).filter(|age| (0..limit).contains(age)).max().unwrap_or(0))
     }
 
     /// Another process has refused a read with that header.

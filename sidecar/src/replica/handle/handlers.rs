@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::Handle;
 use crate::replica::diagnosis;
 use crate::replica::state::handlers::key_field;
+use crate::replica::state::lingering::Handler;
 
 /// The interval between looks at the handler table doubles from the first to the second.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -25,26 +26,35 @@ impl Handle {
         commands: Range<Position>,
         key: Option<Key>,
     ) -> Result<(), Trouble> {
-        let mut interval = MIN_POLL_INTERVAL;
-        while !self.has_effects(&commands, key)? {
-            sleep(interval).await;
-            interval = MAX_POLL_INTERVAL.min(2 * interval);
-        }
-        Ok(())
+        poll(|| self.has_effects(&commands, key)).await
     }
 
-    /// Whether that wait is over. Fails if the application has lost an acknowledged write.
+    /// Like [`Self::wait_for_effects`] for every command before `end`, but only until `limit` after its response.
+    pub(crate) async fn wait_for_recent_effects(
+        &self,
+        end: Position,
+        limit: Duration,
+    ) -> Result<(), Trouble> {
+        poll(|| self.have_ended(|handler| handler.position < end && handler.age() < limit)).await
+    }
+
+    /// Whether [`Self::wait_for_effects`] has nothing to wait for.
     pub(crate) fn has_effects(&self, commands: &Range<Position>, key: Option<Key>) -> Result<bool, Trouble> {
+        let key = key_field(key);
+        self.have_ended(|handler| commands.contains(&handler.position) && handler.blocks(&key))
+    }
+
+    /// Fails if the application has lost an acknowledged write.
+    fn have_ended(&self, is_awaited: impl Fn(&Handler) -> bool) -> Result<bool, Trouble> {
         if let Some(missing) = self.state.history.read().missing.trouble() {
             return Err(missing);
         }
         let Some(worker) = self.state.worker.get() else { return Ok(true) };
-        let key = key_field(key);
         let lingering = worker.lingering.lock();
         if let Some(why) = &lingering.lost {
             return Err(diagnosis::state_unknown(why, None));
         }
-        if lingering.find(|handler| commands.contains(&handler.position) && handler.blocks(&key)).is_none() {
+        if lingering.find(is_awaited).is_none() {
             return Ok(true);
         }
         drop(lingering);
@@ -56,4 +66,13 @@ impl Handle {
     pub(crate) fn commands_with_open_calls(&self) -> BTreeSet<Position> {
         self.state.worker.get().map(|worker| worker.lingering.lock().open_calls()).unwrap_or_default()
     }
+}
+
+async fn poll(is_done: impl Fn() -> Result<bool, Trouble>) -> Result<(), Trouble> {
+    let mut interval = MIN_POLL_INTERVAL;
+    while !is_done()? {
+        sleep(interval).await;
+        interval = MAX_POLL_INTERVAL.min(2 * interval);
+    }
+    Ok(())
 }

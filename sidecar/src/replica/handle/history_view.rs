@@ -22,6 +22,11 @@ impl HistoryView<'_> {
         self.state.history.write().acknowledge(position);
     }
 
+    /// Whether a record in the log shows that an agent of the class has finished the command at `position`.
+    pub(crate) fn has_recorded(&self, position: Position) -> bool {
+        self.state.history.read().has_recorded(position)
+    }
+
     /// Whether the log still lacks the status of a command that this agent has just acknowledged, or its agreement.
     pub(crate) fn awaits_history_record(&self) -> bool {
         let history = self.state.history.read();

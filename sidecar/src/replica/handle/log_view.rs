@@ -8,6 +8,7 @@ use decree_wire::key::Key;
 use decree_wire::level::LogCapability;
 use tokio::sync::watch;
 
+use crate::replica::core::audience;
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::LogTotals;
@@ -39,6 +40,11 @@ impl LogView<'_> {
     /// Whether the class's commands may overlap at the replica's position.
     pub(crate) fn has_keys(&self) -> bool {
         self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())
+    }
+
+    /// Returns `false` only if the filter of `class` keeps the command from it, at the replica's position.
+    pub(crate) fn may_receive(&self, class: &str, command: &Command) -> bool {
+        self.settings().is_none_or(|settings| audience::may_receive(&settings.log, class, command))
     }
 
     /// Whether the class records calls at the replica's position. Each command is then delivered alone.

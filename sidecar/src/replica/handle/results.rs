@@ -74,6 +74,20 @@ impl Handle {
         self.wait(position, Until::Resolved).await
     }
 
+    /// Whether [`Self::resolved`] has nothing to wait for.
+    pub(crate) fn is_resolved(&self, position: Position) -> bool {
+        self.state.status.waiters.is_resolved(position)
+    }
+
+    /// The first command that the application keeps refusing or is overdue with, if the history would show that another
+    /// agent has applied it.
+    pub(crate) fn first_blocked_command(&self) -> Option<Position> {
+        let status = self.state.status.read();
+        let class = &status.log.settings.as_ref()?.class;
+        let has_history = class.has_digest() || class.extensions.records_calls();
+        has_history.then(|| status.delivery.first_blocked(status.catch_up.next)).flatten()
+    }
+
     /// Like [`Self::resolved`], but also waits for every earlier entry.
     pub(crate) async fn passed(&self, position: Position) -> Result<Resolution, Error> {
         self.wait(position, Until::Passed).await

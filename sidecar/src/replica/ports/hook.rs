@@ -41,6 +41,11 @@ pub(crate) trait Hook: Send + Sync + fmt::Debug {
 
     /// Passes the routes of `recording` to the hook in the next delivery of `position`.
     fn route(&self, position: Position, recording: Recording<'_>);
+
+    /// The hook's token, if the loaded hook can set a read's clock.
+    fn read_clock_token(&self) -> Option<&str> {
+        None
+    }
 }
 
 #[async_trait]
@@ -55,5 +60,9 @@ impl Hook for HttpApp {
 
     fn route(&self, position: Position, recording: Recording<'_>) {
         self.route_delivery(position, recording);
+    }
+
+    fn read_clock_token(&self) -> Option<&str> {
+        self.hook_token_for_reads()
     }
 }

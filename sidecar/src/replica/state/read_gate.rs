@@ -3,6 +3,7 @@
 //! A read with a key proceeds once the earlier commands with that key have finished. A read without a key suspends the
 //! overlap.
 
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Weak};
 
 use decree_wire::key::Key;
@@ -18,6 +19,8 @@ pub(crate) struct ReadGate {
     pub(crate) order: Mutex<Order>,
     key_readers: Mutex<Vec<(Key, Position, oneshot::Sender<()>)>>,
     pub(crate) changed: Notify,
+    /// The latest log time of a command that has finished before an earlier one.
+    pub(crate) newest_early: AtomicI64,
 }
 
 /// The driver holds its lock while it chooses the commands to start.

@@ -209,6 +209,10 @@ impl Worker {
         known.process_of(instance).and(known.read_header.clone())
     }
 
+    pub(crate) fn read_clock_token(&self) -> Option<&str> {
+        self.access.hook.read_clock_token()
+    }
+
     /// Makes the hook check the next delivery of `position`. `handler` has the fields that follow the process.
     pub(crate) fn guard(&self, instance: &InstanceId, position: Position, handler: &str) {
         if self.shares_volume() {

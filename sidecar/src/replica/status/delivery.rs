@@ -44,9 +44,12 @@ pub(crate) struct LaneStatus {
 impl LaneStatus {
     /// Whether the command keeps being refused, waits for an upstream to come back, or is overdue.
     pub(crate) fn is_blocked(&self) -> bool {
-        matches!(self.problem, Some(Problem::Refusing(..) | Problem::Overdue(_)))
-            && self.since.elapsed() >= BLOCKED_AFTER
+        is_blocked(self.problem.as_ref(), self.since)
     }
+}
+
+fn is_blocked(problem: Option<&Problem>, since: Instant) -> bool {
+    matches!(problem, Some(Problem::Refusing(..) | Problem::Overdue(_))) && since.elapsed() >= BLOCKED_AFTER
 }
 
 /// Whether the application is processing a delivery. A more recent activity is greater.
@@ -87,6 +90,14 @@ impl DeliveryStatus {
         let mut lanes = self.lanes.range(..=command).map(|(_, lane)| lane);
         self.activity == Activity::Working && !is_retry(&self.problem)
             || lanes.any(|lane| lane.is_working && !is_retry(&lane.problem))
+    }
+
+    /// The first command that is blocked, alone or in a lane. `next` is the replica's next position.
+    pub(crate) fn first_blocked(&self, next: Position) -> Option<Position> {
+        if self.since.is_some_and(|since| is_blocked(self.problem.as_ref(), since)) {
+            return Some(next);
+        }
+        self.lanes.iter().find(|(_, lane)| lane.is_blocked()).map(|(position, _)| *position)
     }
 
     pub(crate) fn since(&self) -> Option<Instant> {

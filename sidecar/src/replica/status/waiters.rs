@@ -184,6 +184,12 @@ impl Waiters {
         applied.map(|(position, _)| *position).collect()
     }
 
+    /// Whether the entry has its result, although earlier ones may not.
+    pub(crate) fn is_resolved(&self, position: Position) -> bool {
+        let state = self.state();
+        position < state.watermarks.next || state.early.contains_key(&position)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.state().count == 0
     }

@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use decree_wire::attributes::header::{CALLER, DROPPED_HEADERS};
 use decree_wire::command::Command;
+use decree_wire::document::Reads;
 use decree_wire::document::proxy::Proxy as Settings;
 use decree_wire::level::LogCapability;
 use decree_wire::record::{MAX_OWN_HEADER_BYTES, MAX_TARGET};
@@ -15,12 +16,12 @@ use http::{HeaderValue, Method, StatusCode, Version};
 use tokio::sync::oneshot;
 
 use super::authorize::{self, Decision};
-use super::last_write::{Issuer, LastWrite};
+use super::last_write::Issuer;
 use super::pool::Destination;
 use super::relay::Accepted;
 use super::relayed::Relayed;
 use super::{
-    Proxy, caller, capture, cors, credentials, enrichments, forward, forwarded_for, refusal, streamed,
+    Proxy, caller, capture, cors, credentials, enrichments, forward, forwarded_for, reads, refusal, streamed,
     upgrade,
 };
 use crate::agent::Engine;
@@ -50,6 +51,7 @@ impl Proxy {
         mut parts: Parts,
         body: RequestBody,
         settings: &Settings,
+        reads: Reads,
         jwt: Option<&LoadedJwt>,
     ) -> Result<Response, Problem> {
         if upgrade::is_websocket(&parts.headers) || forward::is_grpc(&parts) {
@@ -63,9 +65,8 @@ impl Proxy {
         // The application's own check is a read, and the client's last write may be its login.
         if settings.authorize.as_ref().is_some_and(|endpoint| endpoint.url.is_none())
             && let Ok(serving) = &engine
-            && let Some(write) = LastWrite::pending(&self.agent, serving, &parts.headers)
         {
-            let applied = Box::pin(write.wait(serving, &parts.headers)).await;
+            let applied = Box::pin(reads::wait_for_writes(&self.agent, serving, &parts.headers, reads)).await;
             engine = applied.and_then(|()| self.serving());
         }
         if self.relay.takes(&parts) {

@@ -71,6 +71,7 @@ fn requests_keep_their_released_encoding() {
         (RpcRequest::Propose(vec!["r".into()]), "05 01 0172"),
         (RpcRequest::Head, "06"),
         (RpcRequest::Needed, "07"),
+        (RpcRequest::HeadWithVote(vote()), "09 03010701"),
         (
             RpcRequest::SnapshotWithPrefix(vote(), snapshot, "p".into()),
             "08 03010701 010205 010201 0101070107016101620163 00 0170",

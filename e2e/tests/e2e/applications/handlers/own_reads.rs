@@ -1,4 +1,4 @@
-//! A handler reads its own class after its response, where every read has a barrier.
+//! A handler reads its own class after its response, with a barrier and by default.
 
 use std::fs;
 
@@ -29,8 +29,14 @@ fn a_java_handler_that_reads_its_class_does_not_wait_for_itself() -> Result<()> 
 
 /// The class's address in `decree dev` replaces the Service. A read that waited for its own handler would get 504.
 fn reads_its_class(mut project: Project) -> Result<()> {
+    check(&project)?;
+    fs::remove_dir_all(project.path().join(".decree"))?;
     project.class["replicate"]["reads"] = json!("Barrier");
     project.class["app"]["deterministic"]["generator"] = json!(5);
+    check(&project)
+}
+
+fn check(project: &Project) -> Result<()> {
     let session = project.start(&[])?;
     let listed: Value = serde_json::from_slice(&fs::read(project.path().join(".decree/agents.json"))?)?;
     let proxy = format!("http://{}", listed[0]["proxy"].as_str().context("find the proxy")?);

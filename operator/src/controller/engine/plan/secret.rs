@@ -41,7 +41,8 @@ pub(super) fn plan(
     // The status gets this round's level only after the Secret, which would otherwise change again once the engine is ready.
     let of_topic = plan.topic.as_ref().and_then(|topic| topic.settings.as_ref());
     let found = level::known(plan.log.as_ref().and_then(|log| log.settings.as_ref()).or(of_topic), None);
-    document.level = level::of_configuration(fetched).max(found.unwrap_or(0).min(fetched.newest_level));
+    let level = level::of_configuration(fetched).max(found.unwrap_or(0).min(fetched.newest_level));
+    sidecar_config::set_level(&mut document, level);
     let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let log = epoch.as_ref().map(|epoch| skip::Log { own: epoch, ancestors: &ancestors });
     document.skips = skip::plan(engine, fetched, &stored_skips, log, plan);

@@ -21,22 +21,31 @@ use crate::util::task;
 /// Timeout for a quorum to confirm leadership.
 pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A leader's term and latest configuration.
+/// A member's term and latest configuration.
 #[derive(Debug)]
 pub(super) struct Term {
-    vote: Vote,
+    pub(super) vote: Vote,
     membership: Arc<StoredMembership>,
 }
 
 impl Term {
-    /// Returns `None` unless this member considers itself the leader.
-    pub(super) async fn current(node: &RaftNode) -> Option<Self> {
+    /// Returns `None` if the member has stopped.
+    pub(super) async fn own(node: &RaftNode) -> Option<Self> {
         let term = node.raft.with_raft_state(|state| Self {
             vote: *state.vote_ref(),
             membership: state.membership_state.effective().clone(),
         });
-        let term = term.await.ok()?;
+        term.await.ok()
+    }
+
+    /// Returns `None` unless this member considers itself the leader.
+    pub(super) async fn current(node: &RaftNode) -> Option<Self> {
+        let term = Self::own(node).await?;
         (term.vote == Vote::new_committed(term.vote.leader_id.term, node.id())).then_some(term)
+    }
+
+    pub(super) fn is_quorum(&self, members: [MemberId; 2]) -> bool {
+        is_quorum(self.membership.get_joint_config(), &members.into())
     }
 }
 

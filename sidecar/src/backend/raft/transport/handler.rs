@@ -88,6 +88,12 @@ impl RpcHandler {
             }
             RpcRequest::Propose(records) => RpcResponse::Propose(self.sequencer.append(records).await),
             RpcRequest::Head => RpcResponse::Head(self.head().await),
+            RpcRequest::HeadWithVote(vote) => {
+                match read_index::witnessed_head(&self.node, from, vote).await {
+                    Some(head) => RpcResponse::Head(Some(head)),
+                    None => RpcResponse::Head(self.head().await),
+                }
+            }
             RpcRequest::Needed => RpcResponse::Needed(leave::is_voter(&self.node, from).await),
         })
     }

@@ -83,6 +83,9 @@ pub enum RpcRequest {
     Needed,
     /// Like [`RpcRequest::Snapshot`], with the effect of the purged entries as JSON.
     SnapshotWithPrefix(Vote, SnapshotMeta, String),
+    /// Like [`RpcRequest::Head`], with the sender's current vote. That confirms the leader as a heartbeat's response would.
+    /// Release 0.7.0 refuses it.
+    HeadWithVote(Vote),
 }
 
 impl RpcRequest {
@@ -95,7 +98,7 @@ impl RpcRequest {
             Self::Snapshot(..) | Self::SnapshotWithPrefix(..) => "snapshot",
             Self::Transfer(_) => "transfer",
             Self::Propose(_) => "propose",
-            Self::Head => "head",
+            Self::Head | Self::HeadWithVote(_) => "head",
             Self::Needed => "needed",
         }
     }

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use decree_wire::document::backtest::CommandOutcome;
@@ -214,6 +215,7 @@ impl Driver<'_> {
             for observer in pipeline.all_observers() {
                 observer.finished_early(&entry, &outcome, is_live);
             }
+            context.state.read_gate.newest_early.fetch_max(entry.log_time, Ordering::Relaxed);
             let applied = Resolution::Applied { outcome };
             context.state.status.waiters.resolve_early(entry.position(), applied, entry.window_row());
         }
