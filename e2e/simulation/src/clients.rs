@@ -2,7 +2,7 @@
 
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::replica::Resolution;
-use decree_sidecar::simulation;
+use decree_sidecar::simulation::{self, Sidecar};
 use decree_wire::command::Command;
 use decree_wire::position::Position;
 
@@ -23,7 +23,12 @@ impl Clients {
     pub(crate) fn tick(&mut self, cluster: &mut Cluster) {
         let burst = if cluster.once_in(8) { 6 } else { usize::from(!cluster.once_in(3)) };
         for _ in 0..burst {
-            let position = self.propose(cluster);
+            let has_reads = cluster.world.lock().scenario.has_reads;
+            let proposer = has_reads.then(|| cluster.random_pod());
+            let position = self.propose(cluster, proposer);
+            if let Some(proposer) = proposer {
+                acknowledge(cluster, proposer, position);
+            }
             let chosen = cluster.random_pod();
             for index in 0..cluster.pods.len() {
                 // Every revision gets the chance to acknowledge the command.
@@ -35,13 +40,13 @@ impl Clients {
         }
     }
 
-    fn propose(&mut self, cluster: &Cluster) -> Position {
+    fn propose(&mut self, cluster: &Cluster, proposer: Option<usize>) -> Position {
         let mut world = cluster.world.lock();
         // A retry may come so late that the window has forgotten its ID.
         let age = world.rng.usize(1..80);
         let is_retry = age <= 12 && age <= self.proposed.len();
         let retry = is_retry.then(|| self.proposed[self.proposed.len() - age].clone());
-        let command = retry.unwrap_or_else(|| {
+        let mut command = retry.unwrap_or_else(|| {
             let rate = world.scenario.poison_rate;
             let mut payload = String::new();
             if world.injects(rate) {
@@ -78,6 +83,9 @@ impl Clients {
             }
         });
         self.proposed.push(command.clone());
+        if let Some(index) = proposer {
+            command.set_proposing_class(CLASSES[cluster.pods[index].class()].into());
+        }
         world.count("commands proposed");
         let position = log::append(&mut world, &NewEntry::Command(command));
         let rollouts = world.scenario.rollouts;
@@ -138,4 +146,34 @@ pub(crate) fn await_response(cluster: &mut Cluster, index: usize, position: Posi
         (!is_correct).then(|| format!("a client of {name} got {resolution:?} for position {position}"))
     };
     cluster.scheduler.spawn(Owner::Pod(index), pod.span.clone(), Box::pin(client));
+}
+
+/// Makes the pod at `index` the proposer of the command at `position`. Sometimes its client asks another pod instead.
+fn acknowledge(cluster: &mut Cluster, index: usize, position: Position) {
+    if let Some(acknowledgments) = cluster.pods[index].sidecar.as_deref().and_then(Sidecar::acknowledgments) {
+        acknowledgments.record_proposal(position);
+    }
+    let responder = if cluster.once_in(5) { cluster.random_pod() } else { index };
+    let pod = &cluster.pods[responder];
+    let Some(sidecar) = pod.sidecar.clone() else { return };
+    let world = cluster.world.clone();
+    let class = pod.class();
+    let client = async move {
+        let command = match sidecar.replica().resolved(position).await.ok()? {
+            Resolution::Applied { .. } => position,
+            Resolution::Duplicate { of, outcome: Some(_) } => of,
+            _ => return None,
+        };
+        if sidecar.acknowledgments()?.acknowledge(command).await {
+            tracing::info!(%command, "acknowledged");
+            let is_first_response = responder == index && command == position;
+            for (reading, acknowledged) in world.lock().acknowledged.iter_mut().enumerate() {
+                if is_first_response || reading == class {
+                    acknowledged.insert(command);
+                }
+            }
+        }
+        None
+    };
+    cluster.scheduler.spawn(Owner::Pod(responder), pod.span.clone(), Box::pin(client));
 }

@@ -91,6 +91,7 @@ mod operator;
 mod overlap;
 mod pod;
 mod process;
+mod reads;
 mod resyncs;
 mod run;
 mod scenario;
@@ -111,7 +112,7 @@ pub use divergence::STATE_LOSSES;
 pub use handover_crashes::HANDOVER_CRASHES;
 pub use scenario::{
     COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS,
-    SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS, VOTER_SEEDS,
+    READ_SEEDS, SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS, VOTER_SEEDS,
 };
 pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;

@@ -23,7 +23,7 @@ use crate::process::Process;
 use crate::scenario::{CLASSES, ClassId};
 use crate::scheduler::Task;
 use crate::world::Shared;
-use crate::{bucket, endpoint, log};
+use crate::{bucket, endpoint, log, reads};
 
 /// Files in memory make a run several times faster.
 const TMPFS: &str = "/dev/shm";
@@ -217,9 +217,16 @@ impl Pod {
                 if process.world.lock().scenario.has_streams {
                     tasks.push(calling);
                 }
+                let has_reads = process.world.lock().scenario.has_reads;
+                tasks.extend(has_reads.then(|| sidecar.serve_reads()));
                 self.exits_at = None;
-                self.sidecar = Some(Arc::new(sidecar));
-                tasks.into_iter().map(|task| Box::pin(async { Some(task.await) }) as Task).collect()
+                let sidecar = self.sidecar.insert(Arc::new(sidecar));
+                let reader = has_reads.then(|| reads::reader(sidecar.clone(), self.application.clone()));
+                tasks
+                    .into_iter()
+                    .map(|task| Box::pin(async { Some(task.await) }) as Task)
+                    .chain(reader)
+                    .collect()
             }
             Err(_) if process.take_crash() => Vec::new(),
             Err(error) => {

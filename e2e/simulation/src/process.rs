@@ -56,11 +56,9 @@ impl Process {
     pub(crate) async fn delay(&self) {
         let millis = {
             let mut world = self.world.lock();
-            if world.injects(0.005) {
-                world.rng.u64(100..2000)
-            } else {
-                world.rng.u64(..12).saturating_sub(6)
-            }
+            // A read asks only about a slow command.
+            let rate = if world.scenario.has_reads { 0.03 } else { 0.005 };
+            if world.injects(rate) { world.rng.u64(100..2000) } else { world.rng.u64(..12).saturating_sub(6) }
         };
         if millis > 0 {
             tokio::time::sleep(Duration::from_millis(millis)).await;

@@ -52,6 +52,8 @@ pub(crate) const LONG_TURN_SNAPSHOT_EVERY: u64 = 100;
 /// The seeds in which dedicated voters trim the log. By the patterns above, each hundred has other features:
 /// subscriptions, all features, keys, resyncs, and none of these.
 pub const VOTER_SEEDS: Range<u64> = 2700..3200;
+/// The seeds in which clients read. Each hundred has other features: keys, subscriptions, all features, and keys again.
+pub const READ_SEEDS: Range<u64> = 3200..3600;
 /// Every seed from here on is like those in [`COMBINED_SEEDS`].
 pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
@@ -172,6 +174,8 @@ pub(crate) struct Scenario {
     pub(crate) has_long_turns: bool,
     /// See [`crate::voters`].
     pub(crate) has_voters: bool,
+    /// See [`crate::reads`].
+    pub(crate) has_reads: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -225,6 +229,7 @@ impl Scenario {
             fails_writes: false,
             has_long_turns: false,
             has_voters: false,
+            has_reads: false,
         }
     }
 

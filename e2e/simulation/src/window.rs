@@ -9,9 +9,9 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Takes a note, whose entry may be about recorded calls.
+    /// Takes a note, whose entry may be about recorded calls or acknowledgments.
     pub(crate) fn observe_note(&mut self, Position(position): Position, note: &str, length: u64) {
-        if !["call", "keyedCall", "handlerCall", "callBatch"]
+        if !["call", "keyedCall", "handlerCall", "callBatch", "readWaits", "unacknowledged", "acknowledging"]
             .iter()
             .any(|kind| note.contains(&format!(",\"{kind}\":")))
         {

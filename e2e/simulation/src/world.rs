@@ -17,8 +17,9 @@ use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
     COMBINED_SEEDS, ClassId, DIFFERING_CALL_SEEDS, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS,
-    LONG_TURN_SEEDS, Level, OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, ROLLING, SHARING_PERIOD, SHARING_SEEDS,
-    STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario, VOTER_SEEDS,
+    LONG_TURN_SEEDS, Level, OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, READ_SEEDS, ROLLING, SHARING_PERIOD,
+    SHARING_SEEDS, STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
+    VOTER_SEEDS,
 };
 use crate::shared_states::SharedStates;
 use crate::window::Window;
@@ -212,6 +213,8 @@ pub(crate) struct World {
     pub(crate) failed_calls: BTreeMap<(ClassId, Position), u32>,
     /// The commands whose response one application has aborted by accident.
     pub(crate) accidental_aborts: BTreeSet<Position>,
+    /// For each class, the commands that its later reads must include.
+    pub(crate) acknowledged: [BTreeSet<Position>; 2],
     pub(crate) damage: [Damage; 2],
     pub(crate) report: Report,
     /// The first invariant that was broken.
@@ -251,10 +254,12 @@ impl World {
             scenario.add_long_turns();
         }
         scenario.has_voters = VOTER_SEEDS.contains(&seed);
+        scenario.has_reads = READ_SEEDS.contains(&seed);
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),
             event_payloads: BTreeMap::new(),
+            acknowledged: Default::default(),
             last_subscription_entry: Duration::ZERO,
             rng,
             has_faults: !scenario.fails_writes && !scenario.has_long_turns,

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use decree_simulation::{
     COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LONG_TURN_SEEDS,
-    OLD_LEVEL_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS, SUBSCRIPTION_SEEDS,
-    VOTER_SEEDS, run, run_all,
+    OLD_LEVEL_SEEDS, READ_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS,
+    SUBSCRIPTION_SEEDS, VOTER_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -39,6 +39,23 @@ fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
         ("aborted responses", 1),
         ("events emitted", 100),
         ("handovers between running pods", 5),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+fn seeds_with_reads_pass_running_commands_and_include_every_acknowledged_one() {
+    let mut report = Report::default();
+    for first in READ_SEEDS.step_by(100).take(3) {
+        report.add(&run_without_failure(first..first + 8));
+    }
+    for (what, least) in [
+        ("reads served", 1000),
+        ("reads that pass a running command", 100),
+        ("reads refused", 10),
+        ("overlapping deliveries", 100),
+        ("handovers between running pods", 1),
     ] {
         assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
     }
