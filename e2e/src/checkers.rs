@@ -2,4 +2,5 @@
 
 pub mod cloud_events;
 pub mod fold;
+pub mod fresh;
 pub mod linearizable;

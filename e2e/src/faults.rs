@@ -10,7 +10,9 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
-use crate::cluster::{BROKERS, NODES, TestCluster, broker_name, node_address, node_name, node_pod_range};
+use crate::cluster::{
+    BROKERS, NODES, TestCluster, broker_address, broker_name, node_address, node_name, node_pod_range,
+};
 use crate::cluster::{kafka, network, node};
 use crate::fixtures::namespace::Namespace;
 
@@ -74,8 +76,19 @@ impl TestCluster {
         (1..=NODES).try_for_each(|node| node::restart_kubelet(self, node))
     }
 
+    /// Drops a broker's traffic with the other brokers. Its clients still reach it.
+    pub fn isolate_broker(&self, broker: usize) -> Result<()> {
+        let name = checked_broker(self, broker)?;
+        let peers: Vec<_> = (1..=BROKERS).filter(|other| *other != broker).map(broker_address).collect();
+        [true, false]
+            .into_iter()
+            .try_for_each(|incoming| network::drop_packets(self, &name, incoming, &peers))
+    }
+
     pub fn heal_broker(&self, broker: usize) -> Result<()> {
-        network::set_link(self, &checked_broker(self, broker)?, true)
+        let name = checked_broker(self, broker)?;
+        network::stop_dropping_packets(self, &name)?;
+        network::set_link(self, &name, true)
     }
 
     /// Stops a broker gracefully and waits until it exits.

@@ -263,6 +263,11 @@ impl Parts {
         Ok(self.ensure_part(&node::mcp_sdk_recipe(), progress, node::build)?.join("node_modules"))
     }
 
+    /// Only Next.js and React. Returns their `node_modules`.
+    pub fn ensure_next_js(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::next_js_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
     /// Only Azurite, the emulator of Azure Blob Storage. Returns its `node_modules`.
     pub fn ensure_azurite(&self, progress: &Progress) -> Result<PathBuf> {
         Ok(self.ensure_part(&node::azurite_recipe(), progress, node::build)?.join("node_modules"))

@@ -12,11 +12,13 @@
 //! - `?hold-until=MILLISECONDS` (Unix time) on an increment applies it, then delays the response until that
 //!   time.
 //! - `?second-in=POD` makes an increment wait in that pod until the count is above zero.
+//! - `?uneven-ms=MILLISECONDS` makes an increment wait for up to that long first, and differently in each pod.
 //! - `POST /fail` returns 500, and `POST` under `/refuse` returns 429.
 //! - `POST /die` exits without responding, unless `--mended` is set.
 //! - `POST /garble` increments, and sends a malformed response the first time.
 
 use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -183,6 +185,9 @@ impl Counter {
             .is_some_and(|pod| std::env::var("HOSTNAME").is_ok_and(|hostname| hostname == pod))
         {
             self.wait_for_an_increment();
+        }
+        if let Some(Ok(limit @ 1..)) = query.strip_prefix("uneven-ms=").map(str::parse::<u64>) {
+            std::thread::sleep(Duration::from_millis(RandomState::new().hash_one(&token) % limit));
         }
         let count = self.tokens.lock().add(token);
         self.delay(query);

@@ -35,6 +35,12 @@ pub(super) fn mcp_sdk_recipe() -> Recipe {
     Recipe { name: "mcp-sdk", version: "1.32.3", files: vec![("package.json", manifest)], flags: Vec::new() }
 }
 
+pub(super) fn next_js_recipe() -> Recipe {
+    let manifest =
+        r#"{"private": true, "dependencies": {"next": "16.5.3", "react": "19", "react-dom": "19"}}"#;
+    Recipe { name: "next-js", version: "16.5.3", files: vec![("package.json", manifest)], flags: Vec::new() }
+}
+
 /// Later versions need Node.js 22.
 pub(super) fn azurite_recipe() -> Recipe {
     let manifest = r#"{"private": true, "dependencies": {"azurite": "3.35.0"}}"#;

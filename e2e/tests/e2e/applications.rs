@@ -7,12 +7,14 @@ mod browser;
 mod django;
 mod erase;
 mod forwarded;
+mod fresh_reads;
 mod handlers;
 mod hooks;
 pub(crate) mod java;
 mod keep_alives;
 mod key_spellings;
 mod model_server;
+mod next_js;
 mod opa;
 mod opa_snapshots;
 mod payments;
@@ -82,7 +84,7 @@ fn follow(terminal: &mut Terminal, session: &Session, classes: &[&str], steps: &
     for step in steps {
         match step {
             Step::Run(script) => {
-                // Reads can be stale, and this test runs the next step sooner than a person would.
+                // A step may look at a single copy, and this test runs it sooner than a person would.
                 session.settled()?;
                 let mut script = (*script).to_owned();
                 for (port, class) in (8080..).zip(classes) {

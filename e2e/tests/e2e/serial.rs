@@ -13,6 +13,7 @@ mod day;
 mod drain;
 mod events;
 mod failover;
+mod fresh_reads;
 mod group_brokers;
 mod group_faults;
 mod group_outage;

@@ -213,6 +213,7 @@ fn fetch_parts(
     if [
         "pulsar_log::",
         "serial::backup::",
+        "serial::fresh_reads::no_read_is_stale_on_pulsar",
         "serial::pulsar::",
         "serial::recorded_calls::the_replicas_stay_equal_on_pulsar",
         "subscriptions::faults::ten_thousand_commands_on_pulsar",
