@@ -1,6 +1,7 @@
 //! What users wait for: proxied queries, applied writes and replay with Open Policy Agent.
 
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
@@ -47,12 +48,43 @@ impl OpaBenchmark<'_> {
             let status = HttpConnection::connect(server).await?.send(put(0)?).await?;
             ensure!(status == 204, "writing the document returned status {status}");
         }
-        let through_leader = async |agents: &Agents<'_>, load: Load| {
-            let leader = block_in_place(|| agents.with_role("Leader"))?;
-            load.send(&[agents.proxy_address(leader)], &[agents.sidecar_pid(leader)], 200, query).await
-        };
-        let through_nginx = async |load: Load| load.send(&[nginx.address], &[], 200, query).await;
-        self.rates.compare("Query in OPA", &groups, through_leader, "nginx", through_nginx).await
+        // A follower's default read asks the leader. The previous release's is local.
+        for mode in [None, Some("local"), Some("barrier")] {
+            let work = mode.map_or("Query in OPA".into(), |mode| format!("Query in OPA, {mode}"));
+            let through_follower = async |agents: &Agents<'_>, load: Load| {
+                let follower = block_in_place(|| agents.follower())?;
+                load.send(
+                    &[agents.proxy_address(follower)],
+                    &[agents.sidecar_pid(follower)],
+                    200,
+                    move || query(mode),
+                )
+                .await
+            };
+            let through_nginx =
+                async |load: Load| load.send(&[nginx.address], &[], 200, || query(None)).await;
+            self.rates.compare(&work, &groups, through_follower, "nginx", through_nginx).await?;
+
+            let beside_writer = async |agents: &Agents<'_>, load: Load| {
+                let leader = block_in_place(|| agents.with_role("Leader"))?;
+                with_writer(agents.proxy_address(leader), load, through_follower(agents, load)).await
+            };
+            let nginx_beside_writer =
+                async |load| with_writer(nginx.address, load, through_nginx(load)).await;
+            let most = Rates {
+                clients: self.rates.clients.iter().copied().max().into_iter().collect(),
+                ..self.rates.clone()
+            };
+            most.compare(
+                &format!("{work}, with a writer"),
+                &groups,
+                beside_writer,
+                "nginx",
+                nginx_beside_writer,
+            )
+            .await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn writes(&self) -> Result<()> {
@@ -136,8 +168,22 @@ fn replay_rate(agents: &mut Agents<'_>) -> Result<f64> {
     Ok((last - first) as f64 / (ended - started).as_secs_f64())
 }
 
-fn query() -> Result<Request<Full<Bytes>>> {
-    let request = Request::post("/v1/data/keys/k0").header("decree-read", "local");
+/// Measures `reads` while one client writes to `server`.
+async fn with_writer(
+    server: SocketAddr,
+    load: Load,
+    reads: impl Future<Output = Result<Sample>>,
+) -> Result<Sample> {
+    let servers = [server];
+    let writes = Load { clients: 1, ..load }.send(&servers, &[], 204, next_put);
+    Ok(tokio::try_join!(reads, writes)?.0)
+}
+
+fn query(mode: Option<&'static str>) -> Result<Request<Full<Bytes>>> {
+    let mut request = Request::post("/v1/data/keys/k0");
+    if let Some(mode) = mode {
+        request = request.header("decree-read", mode);
+    }
     with_json(request, Bytes::from_static(br#"{"input":{}}"#))
 }
 

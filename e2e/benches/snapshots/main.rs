@@ -53,7 +53,8 @@ fn main() -> Result<()> {
     let cluster = TestCluster::named("bench")?;
     let sidecar = sidecar_or_build(arguments.sidecar, &cluster, &progress)?;
     cluster.parts().ensure_opa(&progress)?;
-    let programs = &Programs { name: "Decree".into(), sidecar, opa: cluster.parts().opa_binary() };
+    let programs =
+        &Programs { name: "Decree".into(), sidecar, opa: cluster.parts().opa_binary(), is_previous: false };
     let compacted = json!({"commands": {"rules": [{"pathPrefix": "/v1/data/", "compact": true}]}});
     cluster.parts().ensure_seaweedfs(&progress)?;
     let s3 = S3Server::start(&cluster.parts().seaweedfs.join("weed"))?;

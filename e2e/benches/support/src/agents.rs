@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use decree_e2e::client::Client;
 use decree_e2e::fixtures::s3::ACCESS_KEY;
+use decree_e2e::parts::Release;
 use decree_e2e::util::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::builds::Build;
+use crate::builds::{Build, PREVIOUS};
 use crate::ca::CertificateAuthority;
 use crate::config::{config, install, peer, pod};
 use crate::ports::free_address;
@@ -27,13 +28,20 @@ pub struct Programs {
     pub name: String,
     pub sidecar: PathBuf,
     pub opa: PathBuf,
+    /// It is the previous release, which needs an older configuration.
+    pub is_previous: bool,
 }
 
 impl Programs {
     pub fn of_each(builds: Vec<Build>, opa: &Path) -> Vec<Self> {
         builds
             .into_iter()
-            .map(|Build { name, program }| Self { name, sidecar: program, opa: opa.to_owned() })
+            .map(|Build { name, program }| Self {
+                is_previous: name == PREVIOUS,
+                name,
+                sidecar: program,
+                opa: opa.to_owned(),
+            })
             .collect()
     }
 }
@@ -103,7 +111,13 @@ impl<'a> Agents<'a> {
         for n in 0..count {
             let mut config = config(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
             let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/"});
-            config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
+            config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule]}});
+            if programs.is_previous {
+                // Its defaults.
+                config["classes"][0]["mode"]["replicate"]["reads"] = json!("Local");
+                config["level"] = json!(Release::PREVIOUS.level);
+                config["group"]["fixed"]["settings"]["level"] = json!(Release::PREVIOUS.level);
+            }
             if !snapshots.is_null() {
                 config["snapshots"] = snapshots.clone();
             }

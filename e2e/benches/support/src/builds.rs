@@ -6,12 +6,16 @@ use anyhow::Result;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 
+/// The name of the previous release's build.
+pub const PREVIOUS: &str = "previous";
+
 #[derive(Debug, clap::Args)]
 pub struct BuildArguments {
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
-    /// Also measure these sidecars, in alternation. Each is a binary's absolute path, or `previous` to build the previous release
+    /// Also measure these sidecars, in alternation. Each is a binary's absolute path, `previous` to build the previous release,
+    /// or `previous=PATH` for a binary of that release
     #[arg(long, value_delimiter = ',')]
     beside: Vec<String>,
 }
@@ -29,12 +33,12 @@ impl BuildArguments {
         let sidecar = sidecar_or_build(self.sidecar.clone(), cluster, progress)?;
         let mut builds = vec![Build { name: "Decree".into(), program: sidecar }];
         for name in &self.beside {
-            let program = if name == "previous" {
-                cluster.parts().ensure_previous_sidecar(progress)?
-            } else {
-                PathBuf::from(name)
+            let (name, program) = match name.split_once('=') {
+                Some((PREVIOUS, path)) => (PREVIOUS, PathBuf::from(path)),
+                _ if name == PREVIOUS => (PREVIOUS, cluster.parts().ensure_previous_sidecar(progress)?),
+                _ => (name.as_str(), PathBuf::from(name)),
             };
-            builds.push(Build { name: name.clone(), program });
+            builds.push(Build { name: name.to_owned(), program });
         }
         Ok(builds)
     }
