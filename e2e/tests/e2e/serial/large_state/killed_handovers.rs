@@ -161,7 +161,9 @@ fn release_with_kill(namespace: &Namespace, release: u32, step: Step, kills_new:
         }
         Ok(None)
     })?;
-    let new = Agent::of_pod(pods_of(namespace, release)?.first().context("find the new pod")?)?;
+    let new = namespace.wait("the new pod's address", TIMEOUT, || {
+        pods_of(namespace, release)?.first().map(Agent::of_pod).transpose()
+    })?;
     // A step that the test misses counts as reached.
     namespace.wait(&format!("the step {step:?}"), TIMEOUT, || {
         let report = new.status()?["rollout"].take();
