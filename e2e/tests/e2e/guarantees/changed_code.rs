@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Request;
+use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::fixtures::agents::{Agent, is_serving};
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests::{self, APPROVER_PORT};
-use decree_e2e::{Namespace, TestCluster};
+use decree_e2e::{Namespace, TestCluster, install};
 use decree_wire::code::{CODE_VARIABLE, Code};
 use serde_json::{Value, json};
 
@@ -60,6 +61,33 @@ fn a_stateful_set_waits_until_its_release_is_undone_or_the_class_can_hand_over()
         namespace.patch_engine(ENGINE, &json!({"spec": {"snapshots": {}}}).to_string())?;
         patch_class(namespace, "snapshot", &json!({"http": {"save": "/snapshot", "load": "/restore"}}))?;
         wait_released(namespace, workload)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_new_image_waits_without_a_snapshot_source_and_takes_over_with_one() -> Result<()> {
+    run("Deployment", Backend::Raft, |namespace, workload| {
+        let cluster = namespace.cluster();
+        let release = |name: &str| {
+            let binary = install::target_directory(cluster)?.join("debug/approver");
+            let image = Image::of_binary(&cluster.image(name), &binary)?.with_environment("RELEASE", name);
+            images::load(cluster, &image)?;
+            namespace.kubectl(&["set", "image", workload, &format!("rules={}", image.name())])
+        };
+        let wait_handover = |number: u64| {
+            wait_released(namespace, workload)?;
+            let rollout = namespace.get_json("decisionengine", ENGINE)?["status"]["rollouts"][0].take();
+            ensure!(rollout["activation"] == number, "{rollout}");
+            Ok(())
+        };
+        release("second-approver")?;
+        wait_at_gate(namespace, "image")?;
+        namespace.patch_engine(ENGINE, &json!({"spec": {"snapshots": {}}}).to_string())?;
+        patch_class(namespace, "snapshot", &json!({"http": {"save": "/snapshot", "load": "/restore"}}))?;
+        wait_handover(1)?;
+        release("third-approver")?;
+        wait_handover(2)
     })
 }
 
