@@ -43,15 +43,8 @@ pub(crate) fn time_all(mut engine: Engine) -> Result<Vec<(String, String)>> {
     let page =
         page.split_once("web page at ").and_then(|(_, rest)| rest.lines().next()).context("find the page")?;
     time_views("Page", page, &middle, &mut times)?;
-    for line in [
-        "validate -f engine.json",
-        "status",
-        "log",
-        "log --status 5xx",
-        "log --id ID",
-        "explain ID",
-        "events",
-    ] {
+    for line in ["validate -f engine.json", "status", "log", "log --status 5xx", "log --id ID", "explain ID"]
+    {
         times.add(&format!("`decree {line}`"), || run(&engine, &line.replace("ID", &middle), &[]));
     }
     match engine.size.state_mib {
