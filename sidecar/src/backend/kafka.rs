@@ -5,7 +5,8 @@
 //!
 //! Kafka orders records only within a partition, which is why the log has only one.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,6 +17,7 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::record;
 use decree_wire::record::{CONTROL_SOURCE, event_identity};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::log::failures::{BlockedOperations, Operation};
 use crate::log::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
@@ -26,6 +28,8 @@ pub mod heartbeat;
 
 /// Timeout for admin requests to the brokers.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a reader waits for entries that are known to be committed, before it reconnects.
+const STALL_LIMIT: Duration = Duration::from_secs(5);
 /// Size limits of one read batch.
 const BATCH_RECORDS: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
@@ -55,6 +59,8 @@ pub struct KafkaLog {
     heads: HeadReader,
     /// `heads` does not work with these brokers.
     appends_for_reads: AtomicBool,
+    /// The end of the log, as the last append or confirmed head showed it.
+    known_end: Arc<AtomicI64>,
     /// The most recently fetched topic ID. Readers are pinned to it.
     id: Mutex<Option<String>>,
 }
@@ -71,7 +77,15 @@ impl KafkaLog {
         let producer = Producer::open(&settings.connection, &limits).map_err(error::error)?;
         let heads = HeadReader::new(settings.connection.clone(), settings.topic.clone(), ADMIN_TIMEOUT);
         let appends_for_reads = AtomicBool::new(false);
-        Ok(Self { settings, admin, producer, heads, appends_for_reads, id: Mutex::new(None) })
+        Ok(Self {
+            settings,
+            admin,
+            producer,
+            heads,
+            appends_for_reads,
+            known_end: Arc::default(),
+            id: Mutex::new(None),
+        })
     }
 
     /// Returns the producer so that other writers to the same brokers can share its threads and buffers.
@@ -114,6 +128,7 @@ impl Log for KafkaLog {
             }),
         }
         let sent = sent.map_err(error::error)?;
+        self.known_end.store(sent.offset.saturating_add(1), Ordering::Relaxed);
         // The record was delivered, but a broker that deduplicated a retry may not return the original
         // offset.
         convert::position(sent.offset).map_err(|error| Error::Unknown(error.to_string()))
@@ -125,9 +140,19 @@ impl Log for KafkaLog {
             None => self.id().await?,
         };
         let Settings { connection, topic, group, refusals: blocked } = &self.settings;
-        let settings = ReaderSettings::new(topic, convert::offset(from)?, group).with_topic_id(id);
-        let reader = decree_kafka::Reader::open(connection, settings).map_err(error::error)?;
-        Ok(Box::new(KafkaReader { reader, blocked: blocked.clone(), commit_failed: false }))
+        let (connection, topic, group) = (connection.clone(), topic.clone(), group.clone());
+        let open = Box::new(move |offset| {
+            let settings = ReaderSettings::new(&topic, offset, &group).with_topic_id(id.clone());
+            decree_kafka::Reader::open(&connection, settings).map_err(error::error)
+        });
+        Ok(Box::new(KafkaReader {
+            reader: open(convert::offset(from)?)?,
+            open,
+            known_end: Arc::clone(&self.known_end),
+            stalled_since: None,
+            blocked: blocked.clone(),
+            commit_failed: false,
+        }))
     }
 
     async fn earliest(&self) -> Result<Position, Error> {
@@ -150,7 +175,11 @@ impl Log for KafkaLog {
                     tracing::warn!(%error, "cannot confirm the log's head, so reads append barrier entries");
                     self.appends_for_reads.store(true, Ordering::Relaxed);
                 }
-                head => return convert::position(head.map_err(error::error)?),
+                head => {
+                    let head = head.map_err(error::error)?;
+                    self.known_end.store(head, Ordering::Relaxed);
+                    return convert::position(head);
+                }
             }
         }
         let barrier = Barrier { agent: self.settings.connection.client_id.clone() };
@@ -170,9 +199,30 @@ impl Log for KafkaLog {
 
 struct KafkaReader {
     reader: decree_kafka::Reader,
+    open: Box<dyn Fn(i64) -> Result<decree_kafka::Reader, Error> + Send + Sync>,
+    known_end: Arc<AtomicI64>,
+    /// Since when the broker has reported an end before `known_end`, and sent no records.
+    stalled_since: Option<Instant>,
     blocked: BlockedOperations,
     /// Whether the last offset commit failed.
     commit_failed: bool,
+}
+
+impl KafkaReader {
+    /// A leader that is cut off from the other brokers answers fetches with no records and no error, so librdkafka stays
+    /// with it. A new client looks the leader up again.
+    fn reopen_if_stalled(&mut self, has_records: bool, next: i64) -> Result<(), Error> {
+        let is_behind =
+            self.reader.head().is_some_and(|head| head.max(next) < self.known_end.load(Ordering::Relaxed));
+        if has_records || !is_behind {
+            self.stalled_since = None;
+        } else if self.stalled_since.get_or_insert_with(Instant::now).elapsed() >= STALL_LIMIT {
+            tracing::warn!(next, "the broker lacks committed entries, so the log's reader reconnects");
+            self.reader = (self.open)(next)?;
+            self.stalled_since = None;
+        }
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -184,6 +234,7 @@ impl Reader for KafkaReader {
             error::on_access_error(&error, |why| self.blocked.record(Operation::Commit, Some(why)));
         }
         let fetched = fetched.map_err(error::error)?;
+        self.reopen_if_stalled(!fetched.records.is_empty(), fetched.next)?;
         let entries = fetched.records.into_iter().map(stored).collect::<Result<_, _>>()?;
         // An open transaction from any producer holds the last stable offset below the real end of the log.
         let end = fetched.end.map(|end| self.reader.head().map_or(end, |head| head.max(end)));
