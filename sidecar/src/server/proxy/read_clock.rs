@@ -14,7 +14,8 @@ use crate::replica;
 use crate::util::ambient::now_ms;
 
 /// Covers a command that has its log time but is not committed yet, and the time until the handler reads its clock.
-const MIN_LAG_MS: i64 = 50;
+/// Both can take tens of milliseconds on a busy node.
+const MIN_LAG_MS: i64 = 250;
 /// Tokens must still expire while the replica is stuck. It also limits how far a wrong log time moves the clock ahead.
 const MAX_LAG_MS: i64 = 1000;
 /// How the second part of a JSON Web Token begins.
