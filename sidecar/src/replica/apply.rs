@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use decree_wire::ancestor;
+use decree_wire::heartbeat::reason::IMPORT_PENDING;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -48,11 +49,13 @@ impl ApplyLoop {
                 };
                 halt = failed;
             }
+            let awaits_import = matches!(&halt, Halt::Wait(trouble) if trouble.reason == IMPORT_PENDING);
             let recovered = match self.recover(halt, &stop).await {
                 Ok(()) if self.pipeline.checkpointer.position() != before => {
                     backoff = Backoff::default();
                     Ok(())
                 }
+                Ok(()) if awaits_import => backoff.pause_briefly(&stop).await,
                 Ok(()) => backoff.pause(&stop).await,
                 Err(halt) => Err(halt),
             };

@@ -145,7 +145,7 @@ impl Dispatcher {
             if let Some(instance) = self.serial.verify_worker(instance, stop).await? {
                 return Ok(instance);
             }
-            backoff.pause_for_listener(stop).await?;
+            backoff.pause_briefly(stop).await?;
         }
     }
 
@@ -168,7 +168,7 @@ impl Dispatcher {
                 self.report.set_problem(None);
                 return Ok(instance);
             }
-            backoff.pause_for_listener(stop).await?;
+            backoff.pause_briefly(stop).await?;
         }
     }
 

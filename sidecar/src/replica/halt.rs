@@ -66,8 +66,8 @@ const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(50))
     .with_max_delay(MAX_BACKOFF)
     .without_max_times();
-/// Maximum backoff while the application is not listening, so that its startup is noticed quickly.
-const MAX_CONNECT_BACKOFF: Duration = Duration::from_millis(500);
+/// Maximum backoff while the application starts or an import runs, so that the end is noticed quickly.
+const MAX_BRIEF_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_REJECTION_BACKOFF: Duration = Duration::from_secs(30);
 /// The backoff after counted rejections. The allowed attempts must outlast an outage of the application's own
 /// dependencies.
@@ -107,11 +107,10 @@ impl Backoff {
         sleep_or_stop(stop, self.0.next().unwrap_or(MAX_BACKOFF)).await
     }
 
-    /// Like [`Backoff::pause`], with the lower cap for an application that is not listening. Later pauses grow from
-    /// that cap.
-    pub(super) async fn pause_for_listener(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        let delay = self.0.next().unwrap_or(MAX_BACKOFF).min(MAX_CONNECT_BACKOFF);
-        self.0 = BACKOFF.with_min_delay((delay * 2).min(MAX_CONNECT_BACKOFF)).build();
+    /// Like [`Backoff::pause`], with a lower cap. Later pauses grow from that cap.
+    pub(super) async fn pause_briefly(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
+        let delay = self.0.next().unwrap_or(MAX_BACKOFF).min(MAX_BRIEF_BACKOFF);
+        self.0 = BACKOFF.with_min_delay((delay * 2).min(MAX_BRIEF_BACKOFF)).build();
         sleep_or_stop(stop, delay).await
     }
 }

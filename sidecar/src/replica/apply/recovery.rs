@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_wire::heartbeat::{CallsFor, Trouble};
+use decree_wire::heartbeat::{CallsFor, Trouble, reason};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -57,7 +57,14 @@ impl ApplyLoop {
             }
             Halt::LostEntries(lost) => self.handle_lost_entries(lost).await?,
             Halt::Wait(trouble) => {
-                tracing::warn!(reason = trouble.reason, detail = trouble.message, "the replica is waiting");
+                let is_repeated = self.halts.lock().waiting.as_ref() == Some(&trouble);
+                if !is_repeated || trouble.reason != reason::IMPORT_PENDING {
+                    tracing::warn!(
+                        reason = trouble.reason,
+                        detail = trouble.message,
+                        "the replica is waiting"
+                    );
+                }
                 self.end.update(LogEnd::clear);
                 self.halts.set_waiting(Some(trouble));
                 let is_known = self.context.is_instance_known();

@@ -100,7 +100,7 @@ impl Lane {
             accounting.check_attempts(command)?;
             let Some(instance) = self.connect_for(command, stop).await? else {
                 command.refused_since = None;
-                backoff.pause_for_listener(stop).await?;
+                backoff.pause_briefly(stop).await?;
                 continue;
             };
             if self.is_held(position) {
