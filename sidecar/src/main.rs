@@ -121,7 +121,7 @@ fn start(command: Command) -> anyhow::Result<()> {
         Command::PreStop { run, linger_seconds } => {
             let socket = run.join(std::path::Path::new(path::SOCKET).file_name().unwrap_or_default());
             process::block_on(
-                api::request_drain(&socket, Duration::from_secs(linger_seconds)),
+                api::request_drain(&socket, Duration::from_secs(linger_seconds), api::Clients::Arriving),
                 "cannot drain the sidecar",
             )
         }

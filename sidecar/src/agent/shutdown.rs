@@ -34,6 +34,8 @@ use tokio::time::Instant;
 
 /// Approximate time for an endpoint removal to propagate.
 pub const GRACE: Duration = Duration::from_secs(4);
+/// Replaces [`GRACE`] where no Service routes to the sidecar. Agents that drain together must all have begun by then.
+const UNROUTED_GRACE: Duration = Duration::from_millis(250);
 /// Time to wait for pending proposals during a drain.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time to wait for pending proposals after SIGTERM, when little of the grace period may remain.
@@ -83,6 +85,8 @@ pub struct Shutdown {
     pub grace: Duration,
     /// Duration of the application's own `preStop` sleep.
     pub linger: Duration,
+    /// How long clients may keep arriving after draining began.
+    arrivals: Duration,
 }
 
 /// The inputs of one state machine step.
@@ -102,7 +106,14 @@ impl Shutdown {
     /// Creates the initial state.
     pub fn running(grace: Duration, linger: Duration) -> Self {
         let linger = linger.min(grace.saturating_sub(CLOSE_RESERVE));
-        Self { phase: Phase::Running, draining_since: None, terminated_at: None, grace, linger }
+        Self {
+            phase: Phase::Running,
+            draining_since: None,
+            terminated_at: None,
+            grace,
+            linger,
+            arrivals: GRACE,
+        }
     }
 
     /// The deadline until which a member may keep voting. `None` before shutdown begins.
@@ -183,7 +194,7 @@ impl Shutdown {
     fn accept_window(&self, listener: ProposalListener) -> Duration {
         match listener {
             ProposalListener::Local => self.linger,
-            ProposalListener::Service => self.linger.max(GRACE),
+            ProposalListener::Service => self.linger.max(self.arrivals),
         }
     }
 
@@ -194,7 +205,7 @@ impl Shutdown {
     }
 
     fn is_drained(&self, idle: bool, app_exited: bool, now: Instant) -> bool {
-        let window = if app_exited { GRACE } else { self.accept_window(ProposalListener::Service) };
+        let window = if app_exited { self.arrivals } else { self.accept_window(ProposalListener::Service) };
         let timed_out =
             self.draining_since.is_none_or(|since| now.duration_since(since) >= self.drain_limit());
         (idle && self.has_elapsed(window, now)) || timed_out || self.is_sigterm_timeout_over(now)
@@ -224,6 +235,11 @@ impl Handle {
     /// See [`Shutdown::begin`].
     pub fn begin(&self) {
         self.0.send_modify(|state| state.begin(Instant::now()));
+    }
+
+    /// Shortens the drain of a sidecar that has no endpoint to remove.
+    pub(crate) fn set_unrouted(&self) {
+        self.0.send_modify(|state| state.arrivals = UNROUTED_GRACE);
     }
 
     /// See [`Shutdown::terminate`].
@@ -291,6 +307,19 @@ mod tests {
         shutdown.terminate(at(start, 60_000));
         shutdown.step(inputs(true, true), at(start, 60_000));
         assert_eq!(shutdown.phase, Phase::Stopped);
+    }
+
+    #[test]
+    fn a_sidecar_without_a_service_does_not_wait_for_its_endpoint_but_for_its_proposals() {
+        let handle = Handle::new(Duration::from_secs(30), Duration::ZERO);
+        handle.set_unrouted();
+        let mut shutdown = handle.current();
+        let start = Instant::now();
+        shutdown.begin(start);
+        shutdown.step(inputs(false, false), start + UNROUTED_GRACE);
+        assert_eq!(shutdown.phase, Phase::Draining);
+        shutdown.step(inputs(true, false), start + UNROUTED_GRACE);
+        assert_eq!(shutdown.phase, Phase::Flushed);
     }
 
     #[test]

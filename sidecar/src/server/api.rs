@@ -28,7 +28,7 @@ mod upstreams;
 
 use state::ApiState;
 
-pub use drain::{Error as DrainError, request_drain};
+pub use drain::{Clients, Error as DrainError, request_drain};
 
 /// Connection limit. Applies separately to the TCP port and the Unix socket.
 pub const CONNECTIONS: usize = FileBudget::FULL.local_connections;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{Request, StatusCode};
+use http::{Request, StatusCode, Uri};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout};
@@ -16,13 +16,26 @@ use crate::agent::shutdown::{DRAIN_TIMEOUT, Phase};
 use crate::server::problem::Problem;
 
 pub(super) const PATH: &str = "/v1/drain";
+/// The request target for [`Clients::Stopped`].
+const UNROUTED_TARGET: &str = "/v1/drain?unrouted";
 /// Time allowed for the response in addition to the drain timeout.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 
+/// Whether requests still reach a sidecar when its drain begins.
+#[derive(Clone, Copy, Debug)]
+pub enum Clients {
+    /// Until the removal of its endpoint has propagated.
+    Arriving,
+    Stopped,
+}
+
 /// Starts draining and waits until everything is flushed.
-pub(super) async fn drain(State(state): State<ApiState>) -> Result<StatusCode, Problem> {
+pub(super) async fn drain(State(state): State<ApiState>, target: Uri) -> Result<StatusCode, Problem> {
     let shutdown = state.agent.shutdown();
     let features = state.agent.features();
+    if target == UNROUTED_TARGET {
+        shutdown.set_unrouted();
+    }
     shutdown.begin();
     match timeout(shutdown.current().drain_limit() + RESPONSE_MARGIN, shutdown.wait_for(Phase::Flushed)).await
     {
@@ -61,21 +74,25 @@ pub enum Error {
 ///
 /// # Errors
 /// Fails if the request fails or times out. Pod termination continues either way.
-pub async fn request_drain(socket: &Path, linger: Duration) -> Result<(), Error> {
+pub async fn request_drain(socket: &Path, linger: Duration, clients: Clients) -> Result<(), Error> {
     let limit = linger + DRAIN_TIMEOUT + 2 * RESPONSE_MARGIN;
-    while timeout(limit, exchange(socket)).await.map_err(|_| Error::Late)?? == StatusCode::ACCEPTED {}
+    let target = match clients {
+        Clients::Arriving => PATH,
+        Clients::Stopped => UNROUTED_TARGET,
+    };
+    while timeout(limit, exchange(socket, target)).await.map_err(|_| Error::Late)?? == StatusCode::ACCEPTED {}
     Ok(())
 }
 
 /// Boxed and not generic, so that it is compiled here instead of in each crate that awaits it.
 #[inline(never)]
-fn exchange(socket: &Path) -> BoxFuture<'_, Result<StatusCode, Error>> {
+fn exchange<'a>(socket: &'a Path, target: &'static str) -> BoxFuture<'a, Result<StatusCode, Error>> {
     Box::pin(async move {
         let stream = tokio::net::UnixStream::connect(socket).await.map_err(Error::Connect)?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let mut request = Request::new(Empty::<Bytes>::new());
         *request.method_mut() = http::Method::POST;
-        *request.uri_mut() = http::Uri::from_static(PATH);
+        *request.uri_mut() = Uri::from_static(target);
         request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("decree"));
         let result = async {
             let response = sender.send_request(request).await?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_sidecar::server::api::request_drain;
+use decree_sidecar::server::api::{Clients, request_drain};
 use decree_wire::rollout::Role;
 use futures::future::join_all;
 use tokio::time::sleep;
@@ -32,7 +32,10 @@ async fn save_class(class: &Class<'_>) {
     let drain = async {
         let copies = class.agents.iter().filter(|agent| !agent.is_spare());
         // The statuses tell the result.
-        join_all(copies.map(|agent| async move { request_drain(&agent.socket(), limit).await })).await;
+        join_all(
+            copies.map(|agent| async move { request_drain(&agent.socket(), limit, Clients::Stopped).await }),
+        )
+        .await;
         sleep(STATUS_DELAY).await;
     };
     let ended = |all: &Statuses| (is_saved(all) || !has_majority(class)).then(|| is_saved(all));
