@@ -3,6 +3,7 @@
 //! `/caf%C3%A9/7` matches `café`, `post /Café/` and `https://shop.example/caf%c3%a9/7#top`. A filter always matches the
 //! exact text too.
 
+use decree_wire::entry::Body;
 use icu_normalizer::ComposingNormalizerBorrowed;
 use percent_encoding::percent_decode_str;
 
@@ -13,6 +14,8 @@ pub(super) struct Filter<'a> {
     query: &'a Query,
     /// The ways to read the path filter.
     requests: Vec<RequestPrefix>,
+    /// The ID filter, [`decoded`].
+    id: Option<String>,
 }
 
 struct RequestPrefix {
@@ -23,18 +26,30 @@ struct RequestPrefix {
 
 impl<'a> Filter<'a> {
     pub(super) fn new(query: &'a Query) -> Self {
-        Self { query, requests: query.path.as_deref().map(request_prefixes).unwrap_or_default() }
+        let requests = query.path.as_deref().map(request_prefixes).unwrap_or_default();
+        Self { query, requests, id: query.id.as_deref().map(bare).map(decoded) }
+    }
+
+    /// Whether the entry is a client's command with another ID. That is much cheaper to find out than its row.
+    pub(super) fn excludes(&self, body: &Body) -> bool {
+        let Body::Command(command) = body else { return false };
+        let is_replaced = command.is_trigger() || command.is_subscription_record();
+        !is_replaced && command.id.as_deref().is_some_and(|id| !self.selects_id(id))
+    }
+
+    /// Unlike the other filters, this one keeps the case, which is all that tells some IDs apart.
+    fn selects_id(&self, id: &str) -> bool {
+        self.id.iter().all(|wanted| *wanted == decoded(bare(id)))
     }
 
     /// Applies the filters that need no outcome.
     pub(super) fn selects_request(&self, row: &Row) -> bool {
-        let Query { since, until, path, kind, id, .. } = self.query;
+        let Query { since, until, path, kind, .. } = self.query;
         since.is_none_or(|since| row.time >= since)
             && until.is_none_or(|until| row.time <= until)
             && path.iter().all(|path| self.selects_path(path, row))
             && kind.iter().all(|kind| *kind == row.kind || folded(bare(kind)) == folded(&row.kind))
-            // Unlike the other filters, this one keeps the case, which is all that tells some IDs apart.
-            && id.iter().all(|id| *id == row.id || decoded(bare(id)) == decoded(bare(&row.id)))
+            && self.selects_id(&row.id)
     }
 
     fn selects_path(&self, typed: &str, row: &Row) -> bool {

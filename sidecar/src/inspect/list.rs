@@ -119,6 +119,10 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
         {
             note(page, why == NoState::TooFar, why.note());
         }
+        if filter.excludes(&stored.entry.body) {
+            deciders.pass(stored);
+            return Ok(true);
+        }
         let decision = deciders.decide(stored)?;
         if let Some(row) = row(&decision).filter(|row| filter.selects_request(row)) {
             let verdicts = decision.classes.into_iter().map(|(verdict, _)| verdict);
