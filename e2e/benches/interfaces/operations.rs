@@ -53,7 +53,9 @@ pub(crate) fn time_all(mut engine: Engine) -> Result<Vec<(String, String)>> {
     }
     times.add("`POST /v1/export`", || request(&engine, "POST", "/v1/export"));
     times.add("`decree export`", || {
-        run(&engine, &format!("export --state-dir .decree --since earliest -o {EXPORT}"), &[])
+        // The state is only in the newest snapshot.
+        let since = if engine.size.state_mib.is_some() { "" } else { " --since earliest" };
+        run(&engine, &format!("export --state-dir .decree -o {EXPORT}{since}"), &[])
     });
     times.add("Baseline: copy and hash that file", || {
         let script = format!("cp {EXPORT} copy && sync copy && sha256sum copy && rm copy");
