@@ -64,6 +64,8 @@ pub const RECOVER: &str = "decree.dev/recover";
 
 /// Standard annotation that selects the default container for `kubectl logs` and `kubectl exec`.
 pub const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+/// The annotation of a pod or a Service that names the port for Prometheus.
+pub const SCRAPED_PORT: &str = "prometheus.io/port";
 /// Standard annotation: a ReplicaSet deletes its lowest-cost pods first.
 pub const POD_DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// Cluster Autoscaler annotation that lists the local volumes that do not block node removal.

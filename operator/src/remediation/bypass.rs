@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use decree_crds::labels::SCRAPED_PORT;
 use decree_wire::document::Mode;
 use decree_wire::pod::port::REPLICATE_NAME;
 use k8s_openapi::api::core::v1::{Container, Pod, Service, ServicePort};
@@ -14,9 +15,6 @@ use super::protection;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
-
-/// The annotation of a pod or a Service that names the port for Prometheus.
-pub const SCRAPED_PORT: &str = "prometheus.io/port";
 
 /// Returns a warning if any Service in the namespace bypasses the log. The ports of the `isolated` classes are closed.
 pub(crate) fn bypassed(

@@ -26,7 +26,6 @@ use crate::admission::inject::pre_stop::{AWAITS_DRAIN, awaits_drain};
 use crate::backend::raft::name::GroupName;
 use crate::controller::context::Stores;
 use crate::controller::group::binding::group_of;
-use crate::remediation::bypass::SCRAPED_PORT;
 use crate::remediation::protection;
 
 /// Watch timeout. Below the 240 s after which load balancers drop an idle connection.
@@ -219,7 +218,7 @@ fn keep_own_annotations<K: Resource>(object: &mut K) {
 fn trim_unmanaged<K: Resource>(slim: impl Fn(&mut K)) -> impl FnMut(&mut K) {
     move |object| {
         if protection::engine_of(object.meta()).is_none() {
-            object.annotations_mut().retain(|key, _| key == SCRAPED_PORT);
+            object.annotations_mut().retain(|key, _| key == labels::SCRAPED_PORT);
             slim(object);
         }
     }
@@ -235,11 +234,12 @@ fn trim_budget(budget: &mut PodDisruptionBudget) {
 }
 
 /// Trims a pod to its metadata, status, node, container names and ports, and what dedicated voters inherit. The only
-/// annotations kept are the injection status, the deletion cost, [`AWAITS_DRAIN`] and [`SCRAPED_PORT`]. The sidecar also
+/// annotations kept are the injection status, the deletion cost, [`AWAITS_DRAIN`] and [`labels::SCRAPED_PORT`]. The sidecar also
 /// keeps its image and a few variables, and the application a `preStop` hook that waits for the sidecar.
 fn slim(pod: &mut Pod) {
     pod.annotations_mut().retain(|key, _| {
-        [labels::STATUS, labels::POD_DELETION_COST, AWAITS_DRAIN, SCRAPED_PORT].contains(&key.as_str())
+        [labels::STATUS, labels::POD_DELETION_COST, AWAITS_DRAIN, labels::SCRAPED_PORT]
+            .contains(&key.as_str())
     });
     if let Some(spec) = pod.spec.take() {
         let slim = |Container { name, ports, image, env, lifecycle, .. }| {

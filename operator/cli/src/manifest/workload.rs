@@ -2,7 +2,6 @@
 //!
 //! They work on JSON, so that fields of newer Kubernetes versions and other controllers' kinds are kept.
 
-pub(crate) use decree_operator::remediation::bypass::SCRAPED_PORT;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 

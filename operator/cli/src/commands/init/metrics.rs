@@ -1,13 +1,12 @@
 //! Points Prometheus at the sidecar, because `isolate` closes the application's own port to it.
 
+use decree_crds::labels::SCRAPED_PORT;
 use decree_wire::pod::port::REPLICATE;
 use serde_json::{Value, json};
 
 use super::input::Input;
 use crate::manifest::Object;
-use crate::manifest::workload::{
-    SCRAPED_PORT, is_service_of, items_mut, pod_annotations, pod_labels, selects, text,
-};
+use crate::manifest::workload::{is_service_of, items_mut, pod_annotations, pod_labels, selects, text};
 
 /// A port's name needs no change, because injection moves it to the sidecar.
 pub(super) fn redirect(input: &mut Input, port: i64, notes: &mut Vec<String>) {

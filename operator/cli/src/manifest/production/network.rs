@@ -1,5 +1,6 @@
 //! Checks that the application's own port is closed, and that nothing relies on it.
 
+use decree_crds::labels::SCRAPED_PORT;
 use serde_json::Value;
 
 use super::class::Class;
@@ -7,9 +8,7 @@ use super::connections;
 use super::policy::{Direction, End, Peer, Pods, Verdict};
 use super::scope::Scope;
 use crate::manifest::Object;
-use crate::manifest::workload::{
-    SCRAPED_PORT, is_service_of, is_tcp, items, pod_annotations, target_port, text,
-};
+use crate::manifest::workload::{is_service_of, is_tcp, items, pod_annotations, target_port, text};
 use crate::render::finding::Finding;
 
 pub(super) fn check(scope: &Scope<'_>, class: &Class<'_>) -> Vec<Finding> {
