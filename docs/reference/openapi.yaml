@@ -131,6 +131,29 @@ paths:
             application/json: {schema: {$ref: "#/components/schemas/Command"}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /v1/cancel:
+    post:
+      operationId: cancelCommand
+      tags: [commands]
+      summary: Cancel an unfinished command in this class
+      description: |
+        Its [calls to models end](../how-to/stop.md#which-calls-are-cut), and its later calls are refused. The response is 404 if no unfinished
+        command has this ID. It is 409 if the command has finished, the class records no calls, or the log is below protocol level 23.
+      parameters:
+      - {name: id, in: query, required: true, description: "The command's ID.", schema: {type: string}}
+      - {name: source, in: query, description: "The command's `ce-source`, if it had one.", schema: {type: string}}
+      responses:
+        "202":
+          description: The cancellation is in the log.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [position]
+                properties:
+                  position: {$ref: "#/components/schemas/Position"}
+        default: {$ref: "#/components/responses/Problem"}
+
   /v1/decisions:
     get:
       operationId: streamDecisions
@@ -791,6 +814,18 @@ components:
         started: {$ref: "#/components/schemas/OptionalTime"}
         finished: {$ref: "#/components/schemas/OptionalTime"}
         response: {$ref: "#/components/schemas/StoredResponse"}
+        usage: {$ref: "#/components/schemas/Usage"}
+        canceled: {type: boolean, description: "A [cancellation](../how-to/stop.md) cut or refused the call."}
+
+    Usage:
+      description: Set for a call to a model. A count that its response lacks is null.
+      type: object
+      nullable: true
+      properties:
+        model: {type: string, nullable: true}
+        inputTokens: {type: integer, format: int64, nullable: true, description: Includes the cached tokens.}
+        cachedTokens: {type: integer, format: int64, nullable: true}
+        outputTokens: {type: integer, format: int64, nullable: true, description: Includes the tokens of reasoning.}
 
     CallRequest:
       type: object
@@ -800,6 +835,7 @@ components:
       properties:
         method: {type: string}
         service: {type: string, description: "The origin, or `upstream NAME` if the application called the sidecar's URL."}
+        upstream: {type: string, nullable: true, description: The upstream whose `matchUrl` covers the call.}
         path: {type: string, description: With `*` for each segment that looks like a token.}
         prompt: {$ref: "#/components/schemas/Prompt"}
 

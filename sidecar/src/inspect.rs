@@ -36,6 +36,7 @@ mod subscription;
 mod tests;
 mod trimmed;
 
+pub use crate::protocol::calls::usage::Usage;
 pub use crate::snapshot::files::hash_files;
 pub use crate::snapshot::files::rows::{RowDifference, first_row_difference};
 pub(crate) use explain::explain;

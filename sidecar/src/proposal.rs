@@ -2,10 +2,11 @@
 //! applied it. `submission` has the steps.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use decree_wire::command::{Identity, engine_source};
+use decree_wire::document::capture::Cancellation;
 use decree_wire::document::overload::Overload;
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Position};
@@ -25,6 +26,7 @@ use crate::telemetry::trace::Tracing;
 
 pub mod acknowledgments;
 pub mod barrier;
+pub(crate) mod cancel;
 mod deadline;
 mod enrich;
 mod error;
@@ -42,6 +44,7 @@ mod tests;
 mod write_gate;
 
 use acknowledgments::Acknowledgments;
+use cancel::Canceler;
 pub use deadline::DEFAULT_WAIT;
 pub(crate) use deadline::MAX_WAIT;
 pub(crate) use deadline::Renewals;
@@ -120,6 +123,8 @@ pub(crate) struct Proxied {
     pub(crate) has_default_wait: bool,
     /// The request holds memory that is reserved for those that do not wait in the queue.
     pub(crate) uses_reserve: bool,
+    /// What the request's rule cancels.
+    pub(crate) cancellation: Cancellation,
 }
 
 /// The state of a command as known to this agent.
@@ -160,6 +165,7 @@ pub struct Proposer {
     renewals: Renewals,
     own_commands: OwnCommands,
     acknowledgments: Option<Acknowledgments>,
+    canceler: Option<Canceler>,
     queue: Queue,
     /// `None` without `spec.overload`.
     overload: watch::Receiver<Option<Overload>>,
@@ -209,6 +215,7 @@ impl Proposer {
             renewals: Renewals::default(),
             own_commands: OwnCommands::default(),
             acknowledgments: None,
+            canceler: None,
         }
     }
 
@@ -245,6 +252,17 @@ impl Proposer {
     /// Tells reads about this agent's commands and responses.
     pub(crate) fn with_acknowledgments(self, acknowledgments: Acknowledgments) -> Self {
         Self { acknowledgments: Some(acknowledgments), ..self }
+    }
+
+    pub(crate) fn with_canceler(self, canceler: Canceler) -> Self {
+        Self { canceler: Some(canceler), ..self }
+    }
+
+    /// Cancels an unfinished command, and returns its position.
+    pub(crate) async fn cancel(&self, id: String, source: Option<String>) -> Result<Position, cancel::Error> {
+        self.require_active().map_err(|error| cancel::Error::Unavailable(error.to_string()))?;
+        let identity = Identity { source: source.unwrap_or_else(|| self.default_source()), id };
+        self.canceler.as_ref().ok_or(cancel::Error::NoCalls)?.cancel(&identity).await
     }
 
     /// Sets the queue's settings, the maximum number of commands in a delivery, and where it learns their speed.
@@ -296,6 +314,11 @@ impl Proposer {
         // With only its own position as the head, an agent that lags far behind would propose void commands.
         let known = [progress.end, progress.went_to, progress.start_head];
         known.into_iter().flatten().fold(progress.next, Position::max)
+    }
+
+    /// The end of the log, as far as the replica or this agent's own appends have shown it.
+    fn known_end(&self) -> Position {
+        self.head().max(Position(self.appended_end.load(Ordering::Relaxed)))
     }
 
     fn require_active(&self) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use decree_wire::command::Identity;
 use decree_wire::comparison::Comparison;
 use decree_wire::document::Document;
 use decree_wire::document::batch::BatchLimits;
@@ -29,8 +30,10 @@ use crate::features::events::Events;
 use crate::features::handover::{Handover, Participant};
 use crate::features::subscriptions::session::Session;
 use crate::features::subscriptions::{AgentFacts, Subscriptions};
-use crate::log::Log;
+use crate::log::{Log, NewEntry};
 use crate::proposal::acknowledgments::Acknowledgments;
+use crate::proposal::cancel::Canceler;
+use crate::protocol::note::{Content, Note};
 use crate::replica::{
     self, Handle, HistoryWriter, Journal, Options, Progress, Replica, SnapshotAccess, StateChecker, Wiring,
 };
@@ -60,6 +63,12 @@ pub fn begin(seed: u64) {
 /// The time since [`begin`].
 pub fn now() -> Duration {
     Duration::from_millis(ambient::now_ms().unsigned_abs())
+}
+
+/// The note that cancels the command at `position`.
+pub fn cancellation(class: &str, position: Position) -> NewEntry {
+    Note { agent: "administrator".into(), class: class.into(), content: Content::Cancel(vec![position]) }
+        .entry()
 }
 
 /// The configuration of one agent.
@@ -283,6 +292,13 @@ impl Sidecar {
             Box::pin(runner.run()).await;
             "the reads' task ended".into()
         })
+    }
+
+    /// Does what `decree cancel` does. Returns whether there was a command to cancel.
+    pub async fn cancel(&self, identity: &Identity) -> bool {
+        let canceler =
+            Canceler::new(self.pod.clone(), self.class.clone(), self.log.clone(), self.replica.clone());
+        canceler.cancel(identity).await.is_ok()
     }
 
     /// Set after [`Self::serve_reads`].

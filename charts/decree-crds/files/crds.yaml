@@ -820,6 +820,25 @@ spec:
                           items:
                             description: Selects requests that become commands, by method and path.
                             properties:
+                              cancelOnDisconnect:
+                                description: |-
+                                  Cancels a matching request's command if its client disconnects, and does not retry within this time. At most
+                                  1h. Takes effect at protocol level 23. Default: the command goes on.
+                                maxLength: 16
+                                nullable: true
+                                type: string
+                                x-kubernetes-validations:
+                                - message: cancelOnDisconnect must use the units ms, s, m or h, and be at most 1h, for example 5s
+                                  rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) <= duration('1h')
+                              cancels:
+                                description: |-
+                                  A matching request cancels its caller's earlier unfinished commands with its key, and is then delivered as
+                                  usual. Their calls to models end, and their later calls are refused. Requires `key`, and takes effect at
+                                  protocol level 23. Default: false. See docs/how-to/stop.md.
+                                type: boolean
+                              cancelsAnyCaller:
+                                description: 'With `cancels`, the request also cancels the commands of other callers. Default: false.'
+                                type: boolean
                               compact:
                                 description: |-
                                   Declares that a successful PUT replaces its resource and that unrelated paths are independent. Snapshots

@@ -504,6 +504,21 @@ pub struct Rule {
     /// key, so each matching request runs alone. See docs/reference/keys.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<RuleKey>,
+    /// A matching request cancels its caller's earlier unfinished commands with its key, and is then delivered as
+    /// usual. Their calls to models end, and their later calls are refused. Requires `key`, and takes effect at
+    /// protocol level 23. Default: false. See docs/how-to/stop.md.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancels: bool,
+    /// With `cancels`, the request also cancels the commands of other callers. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancels_any_caller: bool,
+    /// Cancels a matching request's command if its client disconnects, and does not retry within this time. At most
+    /// 1h. Takes effect at protocol level 23. Default: the command goes on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) <= duration('1h')")
+        .message("cancelOnDisconnect must use the units ms, s, m or h, and be at most 1h, for example 5s"))]
+    pub cancel_on_disconnect: Option<Duration>,
 }
 
 /// The part of a request that has its key.

@@ -101,6 +101,8 @@ pub mod header {
     pub const STREAM_STOPPED: &str = "decree-stream-stopped";
     /// `true` in a response that the application aborted after its headers.
     pub const ABORTED: &str = "decree-aborted";
+    /// `true` in the response to a call of a command that was canceled.
+    pub const CANCELED: &str = "decree-canceled";
     /// In a 4xx response that denies a request: the request headers with credentials that the application did not receive.
     pub const DROPPED_HEADERS: &str = "decree-dropped-headers";
 

@@ -82,6 +82,8 @@ pub enum LogCapability {
     CodeHashes,
     /// A read includes every acknowledged write by default, and agents tell it in notes which commands it need not wait for.
     AcknowledgedReads,
+    /// A note can cancel a command, which cuts its calls to models and refuses its later calls.
+    Cancellations,
 }
 
 impl LogCapability {
@@ -109,6 +111,7 @@ impl LogCapability {
             | Self::StrictReplays
             | Self::CodeHashes
             | Self::AcknowledgedReads
+            | Self::Cancellations
             | Self::DedicatedVoters => 23,
         }
     }

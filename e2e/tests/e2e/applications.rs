@@ -28,6 +28,7 @@ pub(crate) mod refunds;
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 pub(crate) mod session;
 mod state_checks;
+mod stop;
 mod stores;
 pub(crate) mod streamed_conversation;
 pub(crate) mod triage;

@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use clap::{CommandFactory, Parser, Subcommand};
 
 mod approval;
+mod cancel;
 #[cfg(not(decree_quickstart))]
 mod cluster;
 mod completion;
@@ -65,6 +66,7 @@ enum Command {
     Reason(reason::Options),
     Log(Box<log::Options>),
     Explain(Box<explain::Options>),
+    Cancel(Box<cancel::Options>),
     Events(Box<events::Options>),
     Resync(Box<resync::Options>),
     Ui(ui::Options),
@@ -116,6 +118,9 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Reason(options) => reason::run(&options).map(|()| ExitCode::SUCCESS),
         Command::Log(options) => block_on(log::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Ui(options) => block_on(ui::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
+        Command::Cancel(options) => {
+            block_on(cancel::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
         Command::Events(options) => {
             block_on(events::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }

@@ -4,11 +4,12 @@
 use decree_crds::engine::agents::{self, Agent, Replicate};
 use decree_crds::engine::enrich;
 use decree_wire::document::Rule;
-use decree_wire::document::capture::{CaptureSettings, Exception, RuleExceptions};
+use decree_wire::document::capture::{Cancellation, CaptureSettings, Exception, RuleExceptions};
 use decree_wire::document::enrich::{Enrichment, Generate};
 use decree_wire::document::jwt::Jwt;
 use decree_wire::pattern::plain_prefix;
 
+use crate::model::duration::milliseconds;
 use crate::model::feature_files::Server;
 
 /// The rule as the proxy matches it.
@@ -48,7 +49,7 @@ fn jwt(agent: &Agent) -> Option<Jwt> {
     Some(jwt)
 }
 
-/// `storeHeaders`, `dropHeaders`, `passThrough`, `rules[].except` and `rules[].enrich`.
+/// `storeHeaders`, `dropHeaders`, `passThrough`, and each rule's exceptions, enrichments and cancellations.
 pub(super) fn proxy_settings(replicate: &Replicate) -> CaptureSettings {
     let mut settings = CaptureSettings::default();
     settings.store_headers.clone_from(&replicate.store_headers);
@@ -58,15 +59,27 @@ pub(super) fn proxy_settings(replicate: &Replicate) -> CaptureSettings {
         rule(&agents::Rule { methods, path_prefix, ..Default::default() })
     };
     settings.pass_through = replicate.pass_through.iter().map(passing).collect();
-    if replicate.rules.iter().any(|rule| !rule.except.is_empty() || !rule.enrich.is_empty()) {
+    let is_extended = |rule: &agents::Rule| {
+        !rule.except.is_empty() || !rule.enrich.is_empty() || cancellation(rule) != Cancellation::default()
+    };
+    if replicate.rules.iter().any(is_extended) {
         let extended = |source: &agents::Rule| {
             let mut listed = RuleExceptions::new(rule(source), source.except.iter().map(exception).collect());
             listed.enrich = source.enrich.iter().map(enrichment).collect();
+            listed.cancellation = cancellation(source);
             listed
         };
         settings.rules = replicate.rules.iter().map(extended).collect();
     }
     settings
+}
+
+fn cancellation(rule: &agents::Rule) -> Cancellation {
+    Cancellation {
+        cancels: rule.cancels,
+        cancels_any_caller: rule.cancels_any_caller,
+        cancel_on_disconnect_ms: rule.cancel_on_disconnect.map(milliseconds),
+    }
 }
 
 fn exception(source: &agents::Exception) -> Exception {

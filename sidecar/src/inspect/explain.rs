@@ -239,13 +239,8 @@ impl Effects {
             let calls =
                 transcript.map(|transcript| transcript.calls).unwrap_or_default().into_iter().map(|call| {
                     let (finished, encoded) = call.response.unzip();
-                    let shown = shown::call(call.id, encoded.as_deref(), &scan.facts.buffers);
-                    Call {
-                        request: call.request.map(shown::call_request),
-                        started: Some(call.started),
-                        finished,
-                        ..shown
-                    }
+                    let shown = shown::call(call.id, call.request, encoded.as_deref(), &scan.facts.buffers);
+                    Call { started: Some(call.started), finished, ..shown }
                 });
             let revision = status.and_then(|_| scan.source.revision(&class, position));
             let hands_over =

@@ -12,6 +12,7 @@ use crate::protocol::call_request::json_rpc::RPC_IDS;
 use crate::protocol::call_request::lane;
 use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::calls::message::RecordedResponse;
+use crate::protocol::calls::usage::{Usage, UsageReader};
 use crate::protocol::note::CallId;
 use crate::util::buffer::BufferPool;
 use crate::util::readable::form::{self, FormField};
@@ -147,25 +148,42 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
 
 pub(super) fn call(
     CallId { hash, occurrence }: CallId,
+    request: Option<RequestSummary>,
     encoded: Option<&[u8]>,
     buffers: &BufferPool,
 ) -> Call {
-    let response =
-        encoded.and_then(|encoded| RecordedResponse::decode(encoded, buffers)).map(|mut recorded| {
-            recorded.headers.retain(|(name, _)| name != RPC_IDS);
-            if recorded.end().is_failure() {
-                recorded.headers.push((header::ABORTED.into(), Bytes::from_static(b"true")));
-            }
-            Response::new(recorded.status, &recorded.headers, &recorded.body)
-        });
-    Call { request_hash: lane::request(&hash).to_owned(), occurrence, response, ..Call::default() }
+    let recorded = encoded.and_then(|encoded| RecordedResponse::decode(encoded, buffers));
+    let usage = usage(request.as_ref(), recorded.as_ref());
+    let canceled = recorded.as_ref().is_some_and(RecordedResponse::is_canceled);
+    let response = recorded.map(|mut recorded| {
+        recorded.headers.retain(|(name, _)| name != RPC_IDS);
+        if recorded.end().is_failure() {
+            recorded.headers.push((header::ABORTED.into(), Bytes::from_static(b"true")));
+        }
+        Response::new(recorded.status, &recorded.headers, &recorded.body)
+    });
+    let request_hash = lane::request(&hash).to_owned();
+    let request = request.map(call_request);
+    Call { request, request_hash, occurrence, response, usage, canceled, ..Call::default() }
 }
 
-pub(super) fn call_request(
-    RequestSummary { method, service, path, prompt, .. }: RequestSummary,
-) -> CallRequest {
+/// Without its request, as in a snapshot, a call is a model's if its response counts tokens.
+fn usage(request: Option<&RequestSummary>, response: Option<&RecordedResponse>) -> Option<Usage> {
+    let mut reader = UsageReader::new(response.and_then(RecordedResponse::unit));
+    if let Some(response) = response {
+        reader.push(&response.body);
+    }
+    let usage = reader.finish();
+    match request.and_then(|request| request.model.as_ref()) {
+        Some(call) => Some(Usage { model: usage.model.or_else(|| call.name.clone()), ..usage }),
+        None => usage.has_tokens().then_some(usage),
+    }
+}
+
+fn call_request(summary: RequestSummary) -> CallRequest {
+    let RequestSummary { method, service, upstream, path, prompt, .. } = summary;
     let prompt = prompt.map(|prompt| Payload::new(Some("text/plain; charset=utf-8"), prompt.as_bytes()));
-    CallRequest { method, service, path, prompt }
+    CallRequest { method, service, upstream, path, prompt }
 }
 
 /// Takes calls up to the limit, and notes how many are left.

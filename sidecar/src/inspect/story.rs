@@ -8,6 +8,7 @@ use decree_wire::subscription::{CONFLICT_STATUS, UNSENT_STATUS};
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::call_request::summary;
+use crate::protocol::calls::usage::Usage;
 
 /// The note of a search that stopped before it knew the log's state. The same search continues from there.
 pub(super) const NOT_INDEXED: &str = "This part of the log is not indexed yet, so outcomes, calls, events and scheduled \
@@ -158,6 +159,10 @@ pub struct Call {
     pub finished: Option<i64>,
     /// `None` if none is recorded.
     pub response: Option<Response>,
+    /// Set for a call to a model.
+    pub usage: Option<Usage>,
+    /// The command's cancellation cut or refused it.
+    pub canceled: bool,
 }
 
 /// What the log has of a call's request.
@@ -167,6 +172,8 @@ pub struct CallRequest {
     pub method: String,
     /// The origin, or `upstream NAME` if the application called the sidecar's URL.
     pub service: String,
+    /// The upstream whose `matchUrl` has bound the call to that origin.
+    pub upstream: Option<String>,
     /// With `*` for each segment that looks like a token.
     pub path: String,
     /// What a model was asked, since its last message.

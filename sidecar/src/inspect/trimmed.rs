@@ -109,8 +109,9 @@ fn add(scan: &Scan<'_>, story: &mut Story, class: &str, stored: StoredCommand) {
     let status = stored.response.map(|response| response.fingerprint.status()).or(stored.aborted_status);
     let mut responses = stored.calls.responses;
     responses.retain(|id, _| !retry::is_decision(id));
-    let calls =
-        responses.into_iter().map(|(id, encoded)| shown::call(id, Some(&encoded[..]), &scan.facts.buffers));
+    let calls = responses
+        .into_iter()
+        .map(|(id, encoded)| shown::call(id, None, Some(&encoded[..]), &scan.facts.buffers));
     let calls = shown::first_calls(story, calls);
     story.classes.push(ClassStory {
         aborted: stored.aborted_status.is_some(),

@@ -3,6 +3,7 @@
 //! | Step | What it does |
 //! | --- | --- |
 //! | [`duplicates`] | Answers a retry from the journal, or finds the entry that an earlier attempt has appended |
+//! | [`cancellation`] | Cancels earlier commands, if the rule says so |
 //! | [`admission`] | Checks the limits on new commands, and waits in the queue |
 //! | [`enrichment`] | Adds values from upstreams |
 //! | [`append`] | Appends the command to the log |
@@ -16,6 +17,7 @@ use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
+use super::cancel::DisconnectGuard;
 use super::deadline::Deadline;
 use super::enrich::{Enrich, Failure};
 use super::error::Error;
@@ -29,6 +31,7 @@ use crate::telemetry::trace::Span;
 
 mod admission;
 mod append;
+mod cancellation;
 mod duplicates;
 mod enrichment;
 mod outcome;
@@ -44,6 +47,8 @@ struct Submission<'a> {
     has_client_id: bool,
     /// Set while the command has a place or a slot in the queue.
     ticket: Option<Ticket>,
+    /// Set from the append until there is a result, if the rule cancels a command whose client leaves.
+    disconnect: Option<DisconnectGuard>,
 }
 
 /// How a command came to be in the log.
@@ -53,6 +58,18 @@ enum Ordered {
     Earlier(Position),
     /// This request did. `head` is the log's head before that, and `retried` whether it may have done so twice.
     Now { position: Position, head: Position, retried: bool },
+}
+
+impl Ordered {
+    fn position(self) -> Position {
+        let (Self::Earlier(position) | Self::Now { position, .. }) = self;
+        position
+    }
+
+    /// Whether the entry at `original` may be from an append that this request has repeated.
+    fn is_own_retry(self, original: Position) -> bool {
+        matches!(self, Self::Now { head, retried: true, .. } if original >= head)
+    }
 }
 
 impl Proposer {
@@ -89,9 +106,13 @@ impl Proposer {
             deadline: Deadline::new(started + wait.limit(), proxied.has_default_wait),
             has_client_id: command.id.is_some(),
             ticket: None,
+            disconnect: None,
             proxied,
         };
         let result = submission.run(limit, command, enrich).await;
+        if let Some(guard) = submission.disconnect {
+            guard.disarm();
+        }
         let ticket = submission.ticket;
         let mut result = match result {
             Ok(response) => Ok(response),
@@ -145,27 +166,41 @@ impl Submission<'_> {
         }
         self.proposer.require_following(self.deadline.instant()).await?;
 
+        let cancels = self.proxied.cancellation.cancels;
+        if cancels {
+            Box::pin(self.cancel_on_arrival(&command)).await;
+        }
+
         // Only new entries are admitted, so a client can always fetch the outcome of a retried command.
         let key = self.proposer.pending.key(&identity, &command);
-        let mut earlier = self.find_entry(key);
+        let mut earlier = self.find_entry(key, &identity, &command);
         if earlier.is_none() && self.admit(&command, enrich.is_some())? {
             Box::pin(self.wait_for_turn()).await?;
             // Another attempt may have been ordered meanwhile.
             if let Some(response) = self.look_up(&command, &identity).await? {
                 return Ok(response);
             }
-            earlier = self.find_entry(key);
+            earlier = self.find_entry(key, &identity, &command);
         }
+        let may_join = self.has_client_id && self.proxied.on_stream.is_some();
+        let sent = (cancels || may_join).then(|| command.clone());
         let ordered = match earlier {
             Some(position) => {
                 if let Some(ticket) = self.ticket.take() {
                     ticket.finish(None);
                 }
+                if self.proxied.cancellation.cancel_on_disconnect_ms.is_some() {
+                    // The duplicate tells the agent of the earlier attempt that the client is back.
+                    Box::pin(self.order::<E>(command, &identity, key, None)).await?;
+                }
                 Ordered::Earlier(position)
             }
             None => self.order(command, &identity, key, enrich).await?,
         };
-        Ok(self.respond(identity.id, ordered).await?)
+        if let Some(stop) = sent.as_ref().filter(|_| cancels) {
+            Box::pin(self.cancel_before(stop, ordered.position())).await?;
+        }
+        Ok(self.respond(&identity, ordered, sent.as_ref().filter(|_| may_join)).await?)
     }
 
     /// Fills in a missing ID and source.
@@ -196,7 +231,11 @@ impl Submission<'_> {
         if let Some(enrich) = enrich {
             Box::pin(self.enrich(&mut command, enrich)).await?;
         }
+        self.disconnect = self.watch_client(&command, identity);
         let (position, retried) = self.append(command, identity, key).await?;
+        if let Some(guard) = &mut self.disconnect {
+            guard.set_entry(position);
+        }
         Ok(Ordered::Now { position, head, retried })
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod hash;
 mod identity;
 pub(crate) mod json_rpc;
 pub(crate) mod lane;
+pub(crate) mod model;
 mod prompt;
 pub(crate) mod summary;
 

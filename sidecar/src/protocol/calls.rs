@@ -14,6 +14,7 @@ pub(crate) mod retry;
 pub(crate) mod span;
 pub(crate) mod stream;
 pub(crate) mod transcript;
+pub(crate) mod usage;
 
 use records::Responses;
 use span::CallSpan;

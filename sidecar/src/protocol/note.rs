@@ -6,10 +6,12 @@
 //! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
 //! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`,
-//! a revision's `code`, prepared handovers, `agreement`, `unrecordedCalls`, `readWaits`, `unacknowledged` and `acknowledging`.
+//! a revision's `code`, prepared handovers, `agreement`, `unrecordedCalls`, `readWaits`, `unacknowledged`, `acknowledging`
+//! and `cancel`.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
-//! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes).
+//! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes). Likewise, a `cancel` needs
+//! [`Cancellations`](decree_wire::level::LogCapability::Cancellations).
 
 use std::collections::BTreeSet;
 
@@ -72,6 +74,8 @@ pub(crate) enum Content {
     /// Renewals and responses for several calls, each of which was claimed with one of the notes above.
     CallBatch(Vec<CallUpdate>),
     HandlersEnded(EndedHandlers),
+    /// Cuts these commands' open calls to models, and refuses the calls that they claim later.
+    Cancel(Vec<Position>),
     /// A read waits behind an earlier command. See [`super::acknowledgments`] for this note and the next two.
     ReadWaits {},
     /// The agent has proposed these commands, and appends [`Self::Acknowledging`] before it acknowledges one.
@@ -564,6 +568,14 @@ impl Note {
         Self::is_of_kind(body, &["readWaits\"", "unacknowledged\"", "acknowledging\""])
     }
 
+    /// The commands of `class` that the entry cancels. It parses no other note.
+    pub(crate) fn canceled(body: &Body, class: &str) -> Vec<Position> {
+        match Self::is_of_kind(body, &["cancel\""]).then(|| Self::read(body, class)).flatten() {
+            Some(Self { content: Content::Cancel(commands), .. }) => commands,
+            _ => Vec::new(),
+        }
+    }
+
     fn is_of_kind(body: &Body, kinds: &[&str]) -> bool {
         let Body::Control(Control::Barrier(barrier)) = body else { return false };
         // The kind follows the class, whose name has no comma.
@@ -656,6 +668,7 @@ mod tests {
                 r#""agreement":{"first":3,"last":9,"digest":7,"responses":8}"#,
             ),
             (Content::UnrecordedCalls(vec![Position(4)]), r#""unrecordedCalls":[4]"#),
+            (Content::Cancel(vec![Position(4)]), r#""cancel":[4]"#),
             (Content::Behind {}, r#""behind":{}"#),
             (Content::SnapshotWanted {}, r#""snapshotWanted":{}"#),
             (

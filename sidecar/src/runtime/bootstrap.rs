@@ -30,6 +30,7 @@ use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::acknowledgments::{self, Acknowledgments};
 use crate::proposal::barrier::Barriers;
+use crate::proposal::cancel::Canceler;
 use crate::replica::{self, Replica, Wiring};
 use crate::telemetry::metrics::timed::TimedApp;
 use crate::telemetry::traced_app::TracedApp;
@@ -250,6 +251,7 @@ fn open_engine(
     let (acknowledgments, runner) =
         Acknowledgments::new(agent.pod().name.clone(), class.name.clone(), log.clone(), handle.clone());
     configure_reads(&acknowledgments, document);
+    let canceler = Canceler::new(agent.pod().name.clone(), class.name.clone(), log.clone(), handle.clone());
     let name = document.engine.clone();
     let version = agent.pod().version;
     agent.set_engine(Engine {
@@ -265,6 +267,7 @@ fn open_engine(
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
         .with_acknowledgments(acknowledgments.clone())
+        .with_canceler(canceler)
         .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
         .with_own_commands(features.calls.get().map(|calls| calls.own_commands()).unwrap_or_default())
         .with_queue(features.overload.subscribe(), replica.max_batch(), speed)

@@ -14,6 +14,7 @@ use crate::server::problem::Problem;
 
 mod backup;
 mod barrier;
+mod cancel;
 mod commands;
 mod crdts;
 mod decisions;
@@ -48,6 +49,7 @@ fn routes() -> Router<ApiState> {
     Router::new()
         .route("/v1/commands", post(commands::propose))
         .route("/v1/commands/{*id}", get(commands::get_command))
+        .route("/v1/cancel", post(cancel::cancel))
         .route("/v1/decisions", get(decisions::stream))
         .route("/v1/inspect/commands", get(inspect::commands))
         .route("/v1/inspect/story", get(inspect::story))
@@ -77,7 +79,7 @@ fn routes() -> Router<ApiState> {
         })
         .fallback(|| async {
             Problem::not_found(
-                "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, \
+                "available endpoints: /v1/commands, /v1/commands/{id}, /v1/cancel, /v1/decisions, /v1/barrier, \
                  /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/export, /v1/import, \
                  /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, \
                  /v1/inspect/history, /v1/subscriptions/{name}, /v1/status",

@@ -46,6 +46,7 @@ mod refusal;
 mod relay;
 pub(crate) mod relay_check;
 mod relayed;
+mod resume;
 mod rules;
 mod streamed;
 mod upgrade;

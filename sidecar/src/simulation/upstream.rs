@@ -13,6 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::features::calls::{self, Calls, StreamFeed, Units, UpstreamResponse, UpstreamStream};
+use crate::protocol::call_request::model::ModelCall;
+use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::call_request::{RequestHash, lane};
 use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
@@ -48,6 +50,7 @@ impl OpenStream {
         let result = self.closed.run_until_cancelled(self.result).await.and_then(Result::ok);
         match result.ok_or(CallError::Cut)??.end() {
             StreamEnd::Abandoned => Err(CallError::Other("was abandoned".into())),
+            StreamEnd::Canceled => Err(CallError::Canceled),
             end => Ok(end == StreamEnd::Complete),
         }
     }
@@ -60,6 +63,8 @@ pub enum CallError {
     Trimmed,
     /// The sidecar is stopping.
     Cut,
+    /// A cancellation has cut or refused the call.
+    Canceled,
     /// The upstream has responded with this status instead of a stream.
     Status(u16),
     Other(String),
@@ -90,6 +95,7 @@ impl RecordedUpstreams {
         position: Position,
         name: &'static str,
         request: Bytes,
+        is_model: bool,
         upstream: impl Future<Output = Result<Box<dyn StreamBody>, u16>> + Send + 'static,
     ) -> Result<OpenStream, CallError> {
         let (feed, reader) = StreamFeed::new(&BufferPool::default());
@@ -97,14 +103,23 @@ impl RecordedUpstreams {
         let endpoint = self.clone();
         let calling = Box::pin(async move {
             let upstream = async { upstream.await.map_or_else(|status| failure(status).into(), lines) };
-            let _ = sender
-                .send(Box::pin(endpoint.record(position, hash(name, &request), Some(feed), upstream)).await);
+            let mut hash = hash(name, &request);
+            hash.summary =
+                is_model.then(|| RequestSummary { model: Some(ModelCall::default()), ..Default::default() });
+            let _ = sender.send(Box::pin(endpoint.record(position, hash, Some(feed), upstream)).await);
         });
         let opening = async {
             self.background.send(calling).await.map_err(|_| CallError::Cut)?;
             match reader.begin().await {
                 Some((_, units)) => Ok(OpenStream { units, result, closed: self.closed.clone() }),
-                None => Err(CallError::Status(result.await.map_err(|_| CallError::Cut)??.status)),
+                None => {
+                    let response = result.await.map_err(|_| CallError::Cut)??;
+                    Err(if response.is_canceled() {
+                        CallError::Canceled
+                    } else {
+                        CallError::Status(response.status)
+                    })
+                }
             }
         };
         self.closed.run_until_cancelled(opening).await.unwrap_or(Err(CallError::Cut))

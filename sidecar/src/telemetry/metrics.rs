@@ -1,5 +1,5 @@
-//! The sidecar's metrics. Label cardinality is bounded: engine, class and the fixed values defined here,
-//! never a path or an id.
+//! The sidecar's metrics. Label cardinality is bounded: engine, class, a limited number of models and the fixed
+//! values defined here, never a path or an id.
 
 use std::time::Duration;
 
@@ -19,9 +19,11 @@ use crate::backend::raft::view::View;
 use crate::replica::{self, Progress};
 
 pub(crate) mod health;
+pub(crate) mod models;
 pub(crate) mod queue;
 pub mod timed;
 
+use models::ModelMetrics;
 use queue::QueueMetrics;
 
 /// Histogram buckets, from 0.25 ms to 30 s.
@@ -73,6 +75,7 @@ pub struct Metrics {
     peer_refusals: ByReason,
     raft: MemberMetrics,
     queue: QueueMetrics,
+    models: ModelMetrics,
 }
 
 impl Default for Metrics {
@@ -86,6 +89,7 @@ impl Default for Metrics {
             peer_refusals: Family::default(),
             raft: MemberMetrics::default(),
             queue: QueueMetrics::new(histogram()),
+            models: ModelMetrics::default(),
         }
     }
 }
@@ -116,6 +120,10 @@ impl Metrics {
         &self.queue
     }
 
+    pub(crate) fn models(&self) -> &ModelMetrics {
+        &self.models
+    }
+
     /// The Raft member's metrics.
     pub fn raft(&self) -> &MemberMetrics {
         &self.raft
@@ -133,6 +141,7 @@ impl Metrics {
         let labels = [("engine", engine), ("class", class)].map(|(k, v)| (k.into(), v.to_owned().into()));
         let mut registry = Registry::with_labels(labels.into_iter());
         self.register(&mut registry);
+        self.models.register(&mut registry);
         if let Some(progress) = progress {
             register_progress(&mut registry, progress);
         }

@@ -39,8 +39,8 @@ pub struct CaptureSettings {
     /// The paths to which enrichments send a POST, which changes nothing either.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub enrichment_paths: Vec<String>,
-    /// All rules of the class in order, each with its exceptions and enrichments. If the class has other rules,
-    /// nothing is exempt.
+    /// All rules of the class in order, each with its exceptions, enrichments and cancellations. If the class has
+    /// other rules, nothing is exempt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<RuleExceptions>,
     /// Values for each command that is proposed through the local API.
@@ -66,6 +66,29 @@ pub struct RuleExceptions {
     /// Values for each request that the rule orders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub enrich: Vec<Enrichment>,
+    /// What its requests cancel.
+    #[serde(flatten)]
+    pub cancellation: Cancellation,
+}
+
+/// When the requests of a rule cancel commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Cancellation {
+    /// Each request cancels the earlier unfinished commands of its key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancels: bool,
+    /// That includes the commands of other callers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancels_any_caller: bool,
+    /// A request's own command is canceled if its client has been gone for this long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancel_on_disconnect_ms: Option<u64>,
+}
+
+impl Cancellation {
+    /// The longest [`Self::cancel_on_disconnect_ms`].
+    pub const MAX_GRACE_MS: u64 = 3_600_000;
 }
 
 /// Selects requests that only read. Exactly one of `header` and `json` is set.
@@ -86,7 +109,7 @@ pub struct Exception {
 impl RuleExceptions {
     /// Pairs a rule with its exceptions.
     pub fn new(rule: Rule, except: Vec<Exception>) -> Self {
-        Self { rule, except, enrich: Vec::new() }
+        Self { rule, except, enrich: Vec::new(), cancellation: Cancellation::default() }
     }
 }
 
@@ -135,6 +158,12 @@ impl CaptureSettings {
             jwt.check(&mut errors);
             check_header(&mut errors, field, jwt.header());
             errors.require(!self.stores(jwt.header()), field, "must not be in storeHeaders");
+        }
+        for RuleExceptions { cancellation, .. } in &self.rules {
+            let is_complete = cancellation.cancels || !cancellation.cancels_any_caller;
+            errors.require(is_complete, "rules[].cancelsAnyCaller", "needs cancels: true");
+            let is_in_range = cancellation.cancel_on_disconnect_ms <= Some(Cancellation::MAX_GRACE_MS);
+            errors.require(is_in_range, "rules[].cancelOnDisconnect", "must be at most 1h");
         }
         for Exception { header, json, values } in self.rules.iter().flat_map(|rule| &rule.except) {
             let field = "rules[].except[]";

@@ -10,6 +10,7 @@ use anyhow::{Result, ensure};
 use decree_wire::position::EngineName;
 
 mod agent;
+mod cancel;
 #[cfg(not(decree_quickstart))]
 mod cluster;
 mod dev;

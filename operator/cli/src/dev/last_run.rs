@@ -70,6 +70,8 @@ impl LastRun {
             except: [run.except, later.except].concat(),
             key: later.key.or(run.key),
             concurrency: later.concurrency.or(run.concurrency),
+            cancel: [run.cancel, later.cancel].concat(),
+            cancel_on_disconnect: later.cancel_on_disconnect.or(run.cancel_on_disconnect),
             state_check: later.state_check.or(run.state_check),
             state_check_ignore: [run.state_check_ignore, later.state_check_ignore].concat(),
             snapshot_exclude: [run.snapshot_exclude, later.snapshot_exclude].concat(),

@@ -232,6 +232,16 @@ pub(crate) struct SpecFlags {
     /// Sets `concurrency`. Without this flag, a class that has a value keeps it.
     #[arg(long, value_name = "N", value_parser = parse_concurrency)]
     pub(super) concurrency: Option<u32>,
+    /// Requests that cancel their caller's earlier commands with the same key: 'POST /stop/'. Repeat it for several
+    ///
+    /// Adds a rule with `cancels: true`. Needs --key. See docs/how-to/stop.md.
+    #[arg(long, value_name = "RULE", value_parser = parse_rule)]
+    pub(super) cancel: Vec<Rule>,
+    /// Cancel a command whose client disconnects, and does not retry within this time: 5s
+    ///
+    /// Sets every rule's `cancelOnDisconnect`.
+    #[arg(long, value_name = "DURATION")]
+    pub(super) cancel_on_disconnect: Option<String>,
     /// Compare the copies' responses to a GET of this path, which should return the whole state. The word
     /// volume compares their files instead [default with snapshot.volume]
     ///

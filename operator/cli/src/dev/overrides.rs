@@ -30,6 +30,8 @@ pub(super) fn are_set(options: &SpecFlags) -> bool {
         || options.pin_sqlite
         || options.key.is_some()
         || options.concurrency.is_some()
+        || !options.cancel.is_empty()
+        || options.cancel_on_disconnect.is_some()
         || extends_lists
         || !options.drop_header.is_empty()
         || !options.pass_through.is_empty()
@@ -96,6 +98,8 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
             ("--pass-through", !options.pass_through.is_empty()),
             ("--digest-ignore", !options.digest_ignore.is_empty()),
             ("--except", !options.except.is_empty()),
+            ("--cancel", !options.cancel.is_empty()),
+            ("--cancel-on-disconnect", options.cancel_on_disconnect.is_some()),
         ] {
             ensure!(!is_set, "{flag} needs a class with replicate, and this one has apply");
         }
@@ -114,14 +118,36 @@ pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
     if options.key.is_some() && replicate["concurrency"].is_null() {
         replicate["concurrency"] = json!(DEFAULT_CONCURRENCY);
     }
+    if let Some(rules) = replicate["rules"].as_array_mut() {
+        for rule in &options.cancel {
+            add_canceling_rule(rules, json!(rule));
+        }
+    }
     for rule in replicate["rules"].as_array_mut().into_iter().flatten() {
+        if let Some(grace) = &options.cancel_on_disconnect {
+            rule["cancelOnDisconnect"] = json!(grace);
+        }
         extend(&mut rule["digestIgnore"], &options.digest_ignore);
         extend(&mut rule["except"], &options.except);
         if let Some(key) = &options.key {
             rule["key"] = json!(key);
         }
+        ensure!(
+            options.cancel.is_empty() || rule["cancels"] != true || rule["key"].is_object(),
+            "--cancel needs --key, which says whose commands to cancel"
+        );
     }
     Ok(())
+}
+
+/// The first matching rule decides, so this one goes first, unless the class has it already.
+fn add_canceling_rule(rules: &mut Vec<Value>, rule: Value) {
+    let is_same = |other: &Value| ["methods", "pathPrefix"].iter().all(|field| other[field] == rule[field]);
+    let index = rules.iter().position(is_same);
+    if index.is_none() {
+        rules.insert(0, rule);
+    }
+    rules[index.unwrap_or(0)]["cancels"] = json!(true);
 }
 
 /// The class's `snapshot.volume`, which `flag` needs.
@@ -218,6 +244,18 @@ mod tests {
         let class = applied("--key json:/id", applied("--concurrency 8", class).unwrap()).unwrap();
         assert_eq!(class["replicate"]["concurrency"], 8);
         assert_eq!(class["replicate"]["rules"][0]["key"], json!({"json": "/id"}));
+    }
+
+    #[test]
+    fn a_canceling_rule_comes_first_and_needs_a_key() {
+        let class = json!({"replicate": {"rules": [{"methods": ["POST"], "pathPrefix": "/"}]}});
+        let error = applied("--cancel POST/stop", class.clone()).unwrap_err();
+        assert!(error.to_string().starts_with("--cancel needs --key"));
+        let flags = "--cancel POST/stop --key segment:2";
+        let class = applied(flags, applied(flags, class).unwrap()).unwrap();
+        let rules = class["replicate"]["rules"].as_array().unwrap();
+        let cancels: Vec<_> = rules.iter().map(|rule| json!([rule["pathPrefix"], rule["cancels"]])).collect();
+        assert_eq!(cancels, [json!(["/stop", true]), json!(["/", null])]);
     }
 
     #[test]

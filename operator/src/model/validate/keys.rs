@@ -37,6 +37,9 @@ fn key_rules(replicate: &Replicate, errors: &mut Vec<String>) -> Vec<KeyRule> {
     }
     let mut rules = Vec::new();
     for (index, rule) in replicate.rules.iter().enumerate() {
+        if rule.cancels && rule.key.is_none() {
+            errors.push(format!("rules[{index}].cancels needs a key, which says whose commands to cancel"));
+        }
         match rule.key.as_ref().map(|key| source(key, replicate)).transpose() {
             Ok(key) => rules.push(KeyRule::new(methods(rule), prefix(rule), key)),
             Err(error) => {
@@ -82,6 +85,12 @@ mod tests {
 
     fn replicate(fields: &str, path: &str, key: &str) -> String {
         format!("replicate: {{{fields}, rules: [{{methods: [put], pathPrefix: '{path}', key: {key}}}]}}")
+    }
+
+    #[test]
+    fn a_rule_that_cancels_needs_a_key() {
+        let error = convert("replicate: {rules: [{methods: [POST], pathPrefix: /stop, cancels: true}]}");
+        assert!(error.unwrap_err().contains("rules[0].cancels needs a key"));
     }
 
     #[test]

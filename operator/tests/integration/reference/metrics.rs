@@ -36,7 +36,10 @@ fn help_texts() -> BTreeMap<String, String> {
     let mut texts = BTreeMap::new();
     for source in sources(&operator.join("../sidecar/src")) {
         for literal in literals(&source) {
-            if literal.text.starts_with("decree_") || literal.text.starts_with("kafka_consumer_") {
+            if ["decree_", "kafka_consumer_", "gen_ai_client_"]
+                .iter()
+                .any(|prefix| literal.text.starts_with(prefix))
+            {
                 texts.insert(literal.text.to_owned(), literal.next_argument());
             }
         }

@@ -8,7 +8,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_wire::command::{Command, Fingerprint};
+use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::position::Position;
 use tokio::sync::watch;
 
@@ -25,12 +25,12 @@ const CHUNK_BYTES: usize = 32 << 10;
 
 /// Announces the responses that are being received, at most one for each command in flight. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LiveResponses(watch::Sender<BTreeMap<Position, LiveResponse>>);
+pub(crate) struct LiveResponses(watch::Sender<BTreeMap<Identity, LiveResponse>>);
 
 /// A response that becomes its command's outcome, unless the delivery fails.
 #[derive(Clone, Debug)]
 pub(crate) struct LiveResponse {
-    id: String,
+    position: Position,
     fingerprint: Fingerprint,
     /// The hash of the credentials that the command stores.
     credentials: Option<Bytes>,
@@ -81,7 +81,7 @@ impl LiveResponses {
                 tokio::time::sleep(ANNOUNCE_DELAY).await;
             }
             let live = LiveResponse {
-                id: delivery.identity.id.clone(),
+                position: delivery.place.position,
                 fingerprint: delivery.command.fingerprint(),
                 credentials: request_summary::credentials_hash(delivery.command),
                 head: head.clone(),
@@ -90,18 +90,38 @@ impl LiveResponses {
             };
             self.0.send_modify(|announced| {
                 announced.retain(|_, earlier| earlier.is_receiving());
-                announced.insert(delivery.place.position, live);
+                announced.insert(delivery.identity.clone(), live);
             });
         }
         pending().await
     }
 
-    /// Waits until the response to the command `id` at `position` is being received. Most responses are never announced.
-    pub(crate) async fn wait_for(&self, position: Position, id: &str) -> LiveResponse {
-        let is_wanted = |live: &&LiveResponse| live.id == id && live.is_receiving();
+    /// Waits until the response to the command at `position` is being received. Most responses are never announced.
+    pub(crate) async fn wait_for(&self, position: Position, identity: &Identity) -> LiveResponse {
+        self.wait_until(identity, |live| live.position == position).await
+    }
+
+    /// The position of the command whose response is being received, if the client of `command` may read that.
+    pub(crate) fn find(&self, identity: &Identity, command: &Command) -> Option<Position> {
+        let live = self.0.borrow().get(identity).filter(|live| live.is_receiving()).cloned()?;
+        live.is_for(command).then_some(live.position)
+    }
+
+    /// Waits until [`Self::find`] has a result.
+    pub(crate) async fn wait_for_original(&self, identity: &Identity, command: &Command) -> Position {
+        let live = self.wait_until(identity, |_| true).await;
+        if live.is_for(command) { live.position } else { pending().await }
+    }
+
+    async fn wait_until(
+        &self,
+        identity: &Identity,
+        is_wanted: impl Fn(&LiveResponse) -> bool,
+    ) -> LiveResponse {
+        let is_wanted = |live: &&LiveResponse| is_wanted(live) && live.is_receiving();
         let mut announced = self.0.subscribe();
         loop {
-            if let Some(live) = announced.borrow_and_update().get(&position).filter(is_wanted) {
+            if let Some(live) = announced.borrow_and_update().get(identity).filter(is_wanted) {
                 return live.clone();
             }
             // Cannot fail, because `self` is a sender.
@@ -206,13 +226,16 @@ impl Drop for BodyWriter {
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::command::{Command, Identity};
     use decree_wire::delivery::Place;
     use decree_wire::position::Incarnation;
     use tokio::time::timeout;
 
     use super::*;
     use crate::app::http::response::BODY_LIMIT;
+
+    fn identity(id: &str) -> Identity {
+        Identity { source: "s".into(), id: id.into() }
+    }
 
     /// What the proposer of command `id` at `position` gets while command `a` at position 7 has this response.
     async fn announced(status: u16, writer: &BodyWriter, position: u64, id: &str) -> Option<LiveResponse> {
@@ -224,8 +247,9 @@ mod tests {
             place: Place { incarnation: &Incarnation("i".into()), position: Position(7), log_time: 0 },
         };
         let head = Outcome { status, headers: vec![], body: "".into(), omitted: None };
+        let wanted = identity(id);
         tokio::select! {
-            live = timeout(limit, responses.wait_for(Position(position), id)) => live.ok(),
+            live = timeout(limit, responses.wait_for(Position(position), &wanted)) => live.ok(),
             never = responses.announce(&delivery, &head, writer, limit) => never,
         }
     }
@@ -263,10 +287,10 @@ mod tests {
     async fn responses_stay_announced_side_by_side_until_they_end() {
         let responses = LiveResponses::default();
         let limit = Duration::from_secs(1);
-        let announce = async |position| {
+        let announce = async |position: Position| {
             let delivery = Delivery {
                 command: &Command::default(),
-                identity: &Identity { source: "s".into(), id: "a".into() },
+                identity: &identity(&position.to_string()),
                 place: Place { incarnation: &Incarnation("i".into()), position, log_time: 0 },
             };
             let head = Outcome { status: 200, headers: vec![], body: "".into(), omitted: None };
@@ -279,7 +303,8 @@ mod tests {
         drop(announce(Position(2)).await);
         let _third = announce(Position(3)).await;
         for position in [1, 3] {
-            let mut live = timeout(limit, responses.wait_for(Position(position), "a")).await.unwrap();
+            let wanted = identity(&position.to_string());
+            let mut live = timeout(limit, responses.wait_for(Position(position), &wanted)).await.unwrap();
             assert_eq!(live.body.read(0).await.unwrap(), position.to_string());
         }
         assert_eq!(responses.0.borrow().len(), 2);

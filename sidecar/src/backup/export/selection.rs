@@ -319,7 +319,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             record.digest.is_some() || !record.statuses.is_empty() || !record.corrections.is_empty()
         }
         Content::Agreement(agreement) => agreement.last <= last,
-        Content::UnrecordedCalls(commands) => {
+        Content::UnrecordedCalls(commands) | Content::Cancel(commands) => {
             commands.retain(|command| *command <= last);
             !commands.is_empty()
         }

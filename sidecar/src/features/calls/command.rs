@@ -97,6 +97,8 @@ struct State {
     retries: u32,
     /// The command has ended elsewhere without repeating them, so its failed calls do not explain a rejection.
     has_final_responses: bool,
+    /// A cancellation has cut or refused one of the calls.
+    is_canceled: bool,
     /// A backtest has made a call that is not in the log, so the log says nothing about retries.
     has_live_calls: bool,
     /// Set from the final response until the delivery is dropped.
@@ -274,6 +276,16 @@ impl CommandCalls {
         ended
     }
 
+    pub(super) fn is_canceled(&self) -> bool {
+        self.state.lock().is_canceled
+    }
+
+    /// Whether a rejection of this attempt would propose a retry.
+    pub(super) fn has_failed_call(&self) -> bool {
+        let state = self.state.lock();
+        !state.has_final_responses && state.occurrences.values().any(|equal| equal.failure.is_some())
+    }
+
     pub(super) fn proposed_retry(&self) -> Vec<CallId> {
         self.state.lock().proposed_retry.clone()
     }
@@ -351,10 +363,11 @@ impl PendingCall<'_> {
         }
     }
 
-    /// Notes whether the call has failed.
+    /// Notes whether the call has failed or was canceled.
     pub(super) fn finish(self, response: &RecordedResponse) {
         let RequestHash { upstream, summary, .. } = self.request;
         let mut state = self.command.state.lock();
+        state.is_canceled |= response.is_canceled();
         let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
         if occurrences.next == self.id.occurrence + 1 {
             occurrences.failure = response.failure_status().map(|status| FailedCall {

@@ -100,6 +100,10 @@ impl DeliveryCalls for RecordedDelivery {
         Some(Arc::new(Watch::new(Arc::clone(&self.calls), Arc::clone(&self.command))))
     }
 
+    async fn is_rejection_final(&self) -> bool {
+        self.calls.is_rejection_final(&self.command).await
+    }
+
     fn last_wait(&self) -> Option<Instant> {
         self.command.last_wait()
     }
@@ -132,8 +136,8 @@ impl DeliveryCalls for RecordedDelivery {
         let position = self.command.position;
         let decision = self.command.retry_decision();
         let find = |records: &CommandRecords| {
-            (records.claim(retry).is_some() || records.look_up(&decision, self.command.span) != Lookup::Open)
-                .then_some(())
+            let is_decided = records.look_up(&decision, self.command.span) != Lookup::Open;
+            (is_decided || records.is_canceled || records.claim(retry).is_some()).then_some(())
         };
         if self.command.stored.is_none() {
             self.calls.lookahead.read_until(position, find).await;

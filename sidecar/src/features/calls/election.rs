@@ -82,6 +82,10 @@ impl<'a> Candidate<'a> {
         loop {
             let claim = self.observe_claim();
             if claim.as_ref().is_some_and(|claim| claim.caller == *caller) {
+                // In a canceled command, the claim itself gives the call its response.
+                if self.records.get(|records| Some(records.has_response(id))) == Some(true) {
+                    pending::<()>().await;
+                }
                 return;
             }
             let renewed = claim.as_ref().map(|claim| claim.renewed);

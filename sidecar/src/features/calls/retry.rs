@@ -20,6 +20,21 @@ impl Calls {
         command.begin_retry(decided.unwrap_or_else(|| self.infer_retry(command, proposed)));
     }
 
+    /// Whether an attempt that the application has rejected is final, because the command was canceled.
+    ///
+    /// That depends on the responses to its calls, which are the same in a replay. The exception is a stream that the
+    /// application has left. A replica that rejected the attempt before its cut would repeat a failed call, so the log decides.
+    pub(super) async fn is_rejection_final(&self, command: &CommandCalls) -> bool {
+        if !command.is_canceled() {
+            return false;
+        }
+        if !command.has_failed_call() || command.has_live_calls() {
+            return true;
+        }
+        let decided = self.interrupted.run_until_cancelled(Box::pin(self.logged_retry(command, &[]))).await;
+        decided.flatten().is_none_or(|repeated| repeated.is_empty())
+    }
+
     /// `None` if the command has ended without that decision.
     async fn logged_retry(&self, command: &CommandCalls, proposed: &[CallId]) -> Option<Vec<CallId>> {
         let id = command.retry_decision();

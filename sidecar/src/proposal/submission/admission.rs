@@ -1,7 +1,5 @@
 //! Decides whether a new command may be ordered, and when.
 
-use std::sync::atomic::Ordering;
-
 use decree_wire::command::Command;
 use decree_wire::heartbeat::State;
 use decree_wire::level::LogCapability;
@@ -100,8 +98,7 @@ impl Proposer {
     }
 
     fn unprocessed_entries(&self) -> u64 {
-        let end = self.head().0.max(self.appended_end.load(Ordering::Relaxed));
-        end.saturating_sub(self.next().0)
+        self.known_end().0.saturating_sub(self.next().0)
     }
 
     /// The number of pending proposals that wait for the log or the replica.

@@ -5,6 +5,7 @@ use decree_wire::position::Position;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Submission;
+use super::outcome::Stream;
 use crate::proposal::error::Error;
 use crate::proposal::pending::PendingKey;
 use crate::proposal::retry::{self, Retry};
@@ -22,7 +23,7 @@ impl Submission<'_> {
         if let Some(position) = committed
             && self.has_client_id
         {
-            Box::pin(self.wait_for_original(command, &identity.id, position)).await?;
+            Box::pin(self.wait_for_original(command, identity, position)).await?;
             // A stream or a recorded call may have outlasted the deadline.
             self.deadline.extend_to(Instant::now() + LOOKUP_TIMEOUT);
         }
@@ -46,13 +47,19 @@ impl Submission<'_> {
         known.map(|known| resolve_duplicate(command.fingerprint(), identity.id.clone(), known)).transpose()
     }
 
-    /// The entry of an identical command that this agent has committed but not yet applied. A retry needs no second one.
-    pub(super) fn find_entry(&self, key: PendingKey) -> Option<Position> {
-        if self.has_client_id {
-            self.proposer.pending.find_identical(key, self.proposer.next())
-        } else {
-            None
+    /// The entry of an identical command that this agent has committed but not yet applied, or whose response it is
+    /// receiving. A retry needs no second one.
+    pub(super) fn find_entry(
+        &self,
+        key: PendingKey,
+        identity: &Identity,
+        command: &Command,
+    ) -> Option<Position> {
+        if !self.has_client_id {
+            return None;
         }
+        let Proposer { pending, live_responses, .. } = self.proposer;
+        live_responses.find(identity, command).or_else(|| pending.find_identical(key, self.proposer.next()))
     }
 
     /// Waits for the entry at `position`, so that `command` is not enriched and appended again. The position is not
@@ -60,7 +67,7 @@ impl Submission<'_> {
     async fn wait_for_original(
         &mut self,
         command: &Command,
-        id: &str,
+        identity: &Identity,
         position: Position,
     ) -> Result<(), Error> {
         let proposer = self.proposer;
@@ -71,12 +78,15 @@ impl Submission<'_> {
             _ = proposer.replica.resolved(position) => false,
             () = proposer.cancel_waits.cancelled() => false,
             () = proposer.deadline_passed(deadline, position) => false,
-            live = proposer.live_responses.wait_for(position, id) => live.is_for(command),
+            live = proposer.live_responses.wait_for(position, identity) => live.is_for(command),
         };
         if !streams {
             on_stream = None;
         }
-        match proposer.wait_until_applied(id.to_owned(), position, deadline, on_stream, None).await {
+        match proposer
+            .wait_until_applied(identity, position, deadline, on_stream.map(Stream::first), None)
+            .await
+        {
             Err(error @ Error::NotApplied { .. }) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }

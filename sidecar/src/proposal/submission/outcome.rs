@@ -1,6 +1,8 @@
 //! Waits until the replica has applied an ordered command, and passes a streamed response on meanwhile.
 
+use decree_wire::command::{Command, Identity};
 use decree_wire::position::Position;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Ordered, Submission};
@@ -8,32 +10,64 @@ use crate::app::http::live::LiveResponse;
 use crate::proposal::deadline::{DEFAULT_WAIT, Deadline};
 use crate::proposal::error::Error;
 use crate::proposal::queue::Ticket;
-use crate::proposal::{OnStream, ProposalResponse, Proposer, StreamedResponse, Wait, write_gate};
+use crate::proposal::{ProposalResponse, Proposer, StreamedResponse, Wait, write_gate};
 use crate::replica::{self, Resolution};
 
+/// A client that can receive a streamed response.
+pub(super) struct Stream {
+    client: oneshot::Sender<StreamedResponse>,
+    is_duplicate: bool,
+}
+
+impl Stream {
+    /// For the request that has proposed the command.
+    pub(super) fn first(client: oneshot::Sender<StreamedResponse>) -> Self {
+        Self { client, is_duplicate: false }
+    }
+}
+
 impl Submission<'_> {
-    /// Waits for as much as the client has asked for.
-    pub(super) async fn respond(&mut self, id: String, ordered: Ordered) -> Result<ProposalResponse, Error> {
-        let (position, duplicate) = match ordered {
-            Ordered::Earlier(position) => (position, true),
-            Ordered::Now { position, .. } => (position, false),
-        };
+    /// Waits for as much as the client has asked for. `retry` is the command, if it may join the response to an earlier attempt.
+    pub(super) async fn respond(
+        &mut self,
+        identity: &Identity,
+        ordered: Ordered,
+        retry: Option<&Command>,
+    ) -> Result<ProposalResponse, Error> {
+        let mut position = ordered.position();
+        let mut duplicate = matches!(ordered, Ordered::Earlier(_));
         if let Wait::Ordered(_) = self.wait {
-            return Ok(ProposalResponse { id, position, outcome: None, duplicate });
+            return Ok(ProposalResponse { id: identity.id.clone(), position, outcome: None, duplicate });
         }
         let committed = Instant::now();
+        let proposer = self.proposer;
         self.proxied.is_retry = duplicate;
-        let on_stream = self.proxied.on_stream.take().filter(|_| !duplicate);
-        let ticket = self.ticket.as_mut();
-        let response =
-            self.proposer.wait_until_applied(id, position, self.deadline, on_stream, ticket).await?;
-        self.proposer.linger.observe(committed.elapsed());
+        let mut result = None;
+        if let Some(command) = retry {
+            tokio::select! {
+                biased;
+                ended = proposer.wait_until_applied(identity, position, self.deadline, None, None) => result = Some(ended),
+                original = proposer.live_responses.wait_for_original(identity, command) => {
+                    duplicate |= original < position && !ordered.is_own_retry(original);
+                    position = original;
+                }
+            }
+        }
+        let response = match result {
+            Some(result) => result?,
+            None => {
+                let stream =
+                    self.proxied.on_stream.take().map(|client| Stream { client, is_duplicate: duplicate });
+                proposer
+                    .wait_until_applied(identity, position, self.deadline, stream, self.ticket.as_mut())
+                    .await?
+            }
+        };
+        proposer.linger.observe(committed.elapsed());
         // A client that sent the command once must not see `duplicate` because of an internal retry. Retries made
         // here are tracked. The log's client retries silently, which can be inferred only for a generated id, since
         // no other client can use that id.
-        let is_own_retry =
-            matches!(ordered, Ordered::Now { head, retried: true, .. } if response.position >= head);
-        let is_internal_retry = !self.has_client_id || is_own_retry;
+        let is_internal_retry = !self.has_client_id || ordered.is_own_retry(response.position);
         Ok(ProposalResponse { duplicate: duplicate || response.duplicate && !is_internal_retry, ..response })
     }
 }
@@ -41,16 +75,17 @@ impl Submission<'_> {
 impl Proposer {
     pub(super) async fn wait_until_applied(
         &self,
-        id: String,
+        identity: &Identity,
         position: Position,
         deadline: Deadline,
-        on_stream: OnStream,
+        stream: Option<Stream>,
         ticket: Option<&mut Ticket>,
     ) -> Result<ProposalResponse, Error> {
+        let id = identity.id.clone();
         let resolution = tokio::select! {
             biased;
             resolution = self.replica.resolved(position) => resolution,
-            () = self.wait_until_timeout(&id, position, deadline, on_stream, ticket) => {
+            () = self.wait_until_timeout(identity, position, deadline, stream, ticket) => {
                 return Err(Error::NotApplied { id, position, why: self.waiting_for() });
             }
             () = self.cancel_waits.cancelled() => {
@@ -96,20 +131,25 @@ impl Proposer {
     /// begins before it. The client then waits for as long as that delivery attempt can produce the outcome.
     async fn wait_until_timeout(
         &self,
-        id: &str,
+        identity: &Identity,
         position: Position,
         deadline: Deadline,
-        on_stream: OnStream,
+        stream: Option<Stream>,
         ticket: Option<&mut Ticket>,
     ) {
         let passed = self.deadline_passed(deadline, position);
-        let Some(client) = on_stream else { return passed.await };
+        let Some(Stream { client, is_duplicate }) = stream else { return passed.await };
         let LiveResponse { head, mut body, max_duration, .. } = tokio::select! {
             biased;
-            live = self.live_responses.wait_for(position, id) => live,
+            live = self.live_responses.wait_for(position, identity) => live,
             () = passed => return,
         };
-        let head = ProposalResponse { id: id.to_owned(), position, outcome: Some(head), duplicate: false };
+        let head = ProposalResponse {
+            id: identity.id.clone(),
+            position,
+            outcome: Some(head),
+            duplicate: is_duplicate,
+        };
         // Fails if the client has left.
         let _ = client.send(StreamedResponse { head, body: body.clone() });
         if let Some(ticket) = ticket {

@@ -1,15 +1,17 @@
 //! What the log says about a call's request, so that people can recognize it. No I/O.
 //!
-//! It has no query, no header and no value from the body, except for a model's [prompt](super::prompt).
+//! It has no query, no header and no value from the body, except for a model's name and [prompt](super::prompt).
 
 use std::collections::BTreeMap;
 
+use decree_wire::hook::ANY_UPSTREAM;
 use decree_wire::shown::truncate;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::content::{CallRequest, split_credentials};
 use super::hash::hash;
+use super::model::ModelCall;
 use super::prompt;
 
 const MAX_PATH_CHARS: usize = 200;
@@ -23,12 +25,17 @@ pub(crate) struct RequestSummary {
     pub(crate) method: String,
     /// The origin, or `upstream NAME` if the application called the sidecar's URL.
     pub(crate) service: String,
+    /// The upstream whose `matchUrl` has bound the call to that origin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) upstream: Option<String>,
     pub(crate) path: String,
     /// The names of the request's parts, each followed by `=` and the start of its hash.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) fields: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prompt: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) model: Option<ModelCall>,
 }
 
 impl RequestSummary {
@@ -46,12 +53,15 @@ impl RequestSummary {
             None if request.body.is_empty() => {}
             None => fields.push(field("body", request.comparable_body().iter().map(AsRef::as_ref))),
         }
+        let is_bound = request.origin.is_some() && request.upstream != ANY_UPSTREAM;
         Self {
             method: truncate(request.method.as_str()),
             service: request.origin.map_or_else(|| format!("upstream {}", request.upstream), truncate),
+            upstream: is_bound.then(|| truncate(request.upstream)),
             path: segments.collect::<Vec<_>>().join("/").chars().take(MAX_PATH_CHARS).collect(),
             fields,
             prompt: json.filter(|_| stores_prompt).and_then(|json| prompt::newest(path, json)),
+            model: json.and_then(|json| ModelCall::of(path, json)),
         }
     }
 
@@ -79,7 +89,9 @@ impl RequestSummary {
 
     /// The memory that it takes.
     pub(crate) fn size(&self) -> usize {
-        let texts = [&self.service, &self.path].into_iter().chain(&self.fields).chain(&self.prompt);
+        let model = self.model.as_ref().and_then(|model| model.name.as_ref());
+        let optional = [self.upstream.as_ref(), self.prompt.as_ref(), model].into_iter().flatten();
+        let texts = [&self.service, &self.path].into_iter().chain(&self.fields).chain(optional);
         texts.map(|text| size_of::<String>() + text.len()).sum()
     }
 }

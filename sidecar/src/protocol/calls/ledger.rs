@@ -140,6 +140,14 @@ impl Ledger {
                     records.has_handler_ended |= ended.includes(command);
                 }
             }
+            (_, Some(Content::Cancel(commands))) => {
+                let buffers = self.buffers.clone();
+                for command in commands {
+                    for (_, records) in self.concerned(command..=command, at) {
+                        records.cancel(&buffers);
+                    }
+                }
+            }
             (_, Some(Content::Aborted { position, status, attempt })) => {
                 for (_, records) in self.concerned(position..=position, at) {
                     records.add_abort(status, &attempt);
@@ -250,6 +258,8 @@ mod tests {
 
     use super::*;
     use crate::log::NewEntry;
+    use crate::protocol::call_request::model::ModelCall;
+    use crate::protocol::call_request::summary::RequestSummary;
     use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse};
     use crate::protocol::calls::records::{Lookup, MAX_COMMAND_BYTES, OLD_MAX_COMMAND_BYTES};
     use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
@@ -387,6 +397,31 @@ mod tests {
         ] {
             let notes = [piece("a", 0, "1", None), note, piece("a", 1, "2", COMPLETE)];
             assert_eq!(streamed(notes.map(|note| (0, note))), Some(("1".into(), end)));
+        }
+    }
+
+    #[test]
+    fn a_cancellation_cuts_only_open_calls_to_models_and_refuses_later_ones() {
+        let claim = |is_model: bool| {
+            let Content::Call(note) = call(COMMAND, "a", None) else { panic!("not a call") };
+            let request = RequestSummary { model: is_model.then(ModelCall::default), ..Default::default() };
+            Content::Call(CallNote { request: Some(request.into()), ..note })
+        };
+        let cancel = || Content::Cancel(vec![COMMAND]);
+        let first = || piece("a", 0, "1", None);
+        let last = || piece("a", 1, "2", COMPLETE);
+        let refused = (RecordedResponse::canceled().body, StreamEnd::Complete);
+        let complete = (Bytes::from("12"), StreamEnd::Complete);
+        for (notes, expected) in [
+            ([claim(true), first(), cancel(), last()], ("1".into(), StreamEnd::Canceled)),
+            ([claim(true), cancel(), first(), last()], refused.clone()),
+            ([cancel(), claim(false), first(), last()], refused),
+            ([claim(false), first(), cancel(), last()], complete.clone()),
+            ([claim(false), cancel(), first(), last()], complete.clone()),
+            ([claim(true), first(), last(), cancel()], complete),
+            ([claim(true), first(), history(COMMAND), cancel()], ("1".into(), StreamEnd::Abandoned)),
+        ] {
+            assert_eq!(streamed(notes.clone().map(|note| (0, note))), Some(expected), "{notes:?}");
         }
     }
 

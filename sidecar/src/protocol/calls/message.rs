@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use decree_wire::attributes::header::CANCELED;
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,10 @@ const HEADER_ROOM: usize = 1 << 20;
 const COMPRESSION_LEVEL: i32 = 1;
 /// The first byte of a response that was recorded as a stream. Version 1 has no such byte: it is a zstd frame.
 const STREAM_VERSION: u8 = 2;
+/// No SDK retries this status, or takes it for a problem with its credentials.
+const CANCELED_STATUS: u16 = 410;
+/// Has the fields that the SDKs of OpenAI, Anthropic, Google and AWS show. Applications may keep it, so it is a format.
+const CANCELED_BODY: &str = r#"{"type":"error","message":"the command was canceled","error":{"type":"canceled","message":"the command was canceled"}}"#;
 
 fn is_stream(encoded: &[u8]) -> bool {
     encoded.first() == Some(&STREAM_VERSION)
@@ -67,6 +72,18 @@ impl RecordedResponse {
     pub(crate) fn of_stream(head: StreamHead, body: Bytes, end: StreamEnd) -> Self {
         let StreamHead { status, headers, unit } = head;
         Self { status, headers, body, stream: Some(Streamed { unit, end }) }
+    }
+
+    /// What a canceled command gets in place of a response that has not begun.
+    pub(crate) fn canceled() -> Self {
+        let headers = [("content-type", "application/json"), ("x-should-retry", "false"), (CANCELED, "true")];
+        let headers = headers.map(|(name, value)| (name.to_owned(), Bytes::from_static(value.as_bytes())));
+        Self::whole(CANCELED_STATUS, headers.into(), Bytes::from_static(CANCELED_BODY.as_bytes()))
+    }
+
+    /// Whether a cancellation has cut or refused the call.
+    pub(crate) fn is_canceled(&self) -> bool {
+        self.end() == StreamEnd::Canceled || self.status == CANCELED_STATUS && *self == Self::canceled()
     }
 
     /// How the body ends. Only a stream can be incomplete.
@@ -174,6 +191,7 @@ mod tests {
             (StreamEnd::Broken, 1, Some(502)),
             (StreamEnd::CallerLost, 2, Some(502)),
             (StreamEnd::Abandoned, 3, None),
+            (StreamEnd::Canceled, 4, None),
         ] {
             let head = StreamHead { status: 200, headers: vec![], unit: Unit::Event };
             let response = RecordedResponse::of_stream(head, "hi".into(), end);

@@ -10,8 +10,10 @@
 //!   never reaches the upstream, and knows where to stop looking for a response.
 //! - Failed calls are recorded too. If a command succeeded at its third attempt, every replay reads the same two
 //!   failures and makes the same three attempts.
+//! - A cancellation ends the open calls to models, and gives each call that is claimed later a fixed response. Any other
+//!   claimed call may have an effect, so it goes on. Snapshots and replays see only ordinary responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -19,7 +21,7 @@ use bytes::Bytes;
 use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 
-use super::message::{MAX_RESPONSE_BYTES, encode_stream};
+use super::message::{MAX_RESPONSE_BYTES, RecordedResponse, encode_stream};
 use super::span::CallSpan;
 use super::stream::{StreamEnd, StreamHead};
 use crate::protocol::call_request::lane::{self, Lanes};
@@ -88,7 +90,10 @@ pub(crate) struct CommandRecords {
     pub(crate) last_call_note: Option<Position>,
     /// Where its response is stopped, or `Some(None)` once an agent has read it to its end.
     pub(crate) stream_stop: Option<Option<StreamStop>>,
+    pub(crate) is_canceled: bool,
     claims: BTreeMap<CallId, Claim>,
+    /// The claimed calls that a cancellation cuts.
+    model_calls: BTreeSet<CallId>,
     pub(crate) lanes: Lanes,
     /// The first requests, without their prompts, to say how another call differs.
     pub(crate) requests: BTreeMap<CallId, RequestSummary>,
@@ -127,6 +132,10 @@ impl CommandRecords {
 
     pub(crate) fn stream(&self, id: &CallId) -> Option<&OpenStream> {
         self.streams.get(id)
+    }
+
+    pub(crate) fn has_response(&self, id: &CallId) -> bool {
+        self.responses.contains_key(id)
     }
 
     pub(crate) fn claim(&self, id: &CallId) -> Option<&Claim> {
@@ -199,6 +208,11 @@ impl CommandRecords {
                 if lane::of(&id.hash)
                     .is_none_or(|lane| basis.is_some_and(|basis| self.lanes.admit(lane, basis)))
                 {
+                    if self.is_canceled {
+                        self.refuse(id.clone(), buffers);
+                    } else if request.as_ref().is_some_and(|request| request.model.is_some()) {
+                        self.model_calls.insert(id.clone());
+                    }
                     if let Some(request) = request
                         && self.requests.len() < MAX_REQUESTS
                     {
@@ -221,6 +235,26 @@ impl CommandRecords {
             (None, Some(part)) => self.add_part(id, caller, part, MAX_COMMAND_BYTES, buffers),
             (None, None) => self.add_claim(id, caller, entry),
         }
+    }
+
+    pub(crate) fn cancel(&mut self, buffers: &BufferPool) {
+        self.is_canceled = true;
+        if self.is_closed(self.span) {
+            return;
+        }
+        for id in std::mem::take(&mut self.model_calls) {
+            if self.streams.contains_key(&id) {
+                self.end_stream(id, StreamEnd::Canceled);
+            } else if !self.has_response(&id) {
+                self.refuse(id, buffers);
+            }
+        }
+    }
+
+    fn refuse(&mut self, id: CallId, buffers: &BufferPool) {
+        let response = RecordedResponse::canceled().encode(buffers);
+        self.bytes += response.len();
+        self.responses.insert(id, response);
     }
 
     fn add_claim(&mut self, id: CallId, caller: String, entry: &Entry) {

@@ -73,6 +73,8 @@ pub(crate) enum StreamEnd {
     CallerLost,
     /// Its command ended first, because the application had stopped reading.
     Abandoned,
+    /// Its command was canceled. From protocol level 23.
+    Canceled,
 }
 
 impl StreamEnd {

@@ -21,8 +21,8 @@ pub(crate) struct Attempt {
     pub(crate) is_rejected_batch: bool,
     /// The response is a 401 that a rotation may have caused. As an outcome, it would lose the command.
     pub(crate) is_credential_race: bool,
-    /// The hook has refused one of the command's connections, so any response is its outcome.
-    pub(crate) is_blocked: bool,
+    /// The hook has refused one of the command's connections, or the command is canceled.
+    pub(crate) is_any_status_final: bool,
 }
 
 /// What follows an attempt.
@@ -58,13 +58,19 @@ impl<'a> RetryPolicy<'a> {
     }
 
     pub(crate) fn decide(self, mode: DeliveryMode, attempt: Attempt) -> Decision {
-        let Attempt { response, took, failed_call, is_rejected_batch, is_credential_race, is_blocked } =
-            attempt;
+        let Attempt {
+            response,
+            took,
+            failed_call,
+            is_rejected_batch,
+            is_credential_race,
+            is_any_status_final,
+        } = attempt;
         let policy = if is_rejected_batch { Self { final_statuses: &[], ..self } } else { self };
         let disposition = policy.classify(mode, response.as_ref().map(|outcome| outcome.status), took);
         let (response, counted) = match (disposition, response) {
             (_, response) if is_credential_race => (response, Counted::No),
-            (_, Ok(outcome)) if is_blocked => return Decision::Finish(outcome),
+            (_, Ok(outcome)) if is_any_status_final => return Decision::Finish(outcome),
             (Disposition::Outcome, Ok(outcome)) if !is_rejected_batch => return Decision::Finish(outcome),
             (Disposition::Outcome, response) => (response, Counted::Yes),
             (Disposition::InDoubt, response) => return Decision::InDoubt(response, took),
@@ -101,7 +107,7 @@ mod tests {
             failed_call: None,
             is_rejected_batch: false,
             is_credential_race: false,
-            is_blocked: false,
+            is_any_status_final: false,
         }
     }
 

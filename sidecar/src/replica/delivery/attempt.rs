@@ -135,12 +135,14 @@ impl Lane {
         self.report.set_working(false);
 
         let is_blocked = self.is_blocked(command, &response, took);
+        let is_canceled = self.is_canceled(command, &response, took).await;
         if let Ok(outcome) = &response
             && outcome.is_aborted()
         {
             let status = outcome.status;
-            let has_final_status =
-                is_blocked || command.policy.classify(self.mode, Ok(status), took) == Disposition::Outcome;
+            let has_final_status = is_blocked
+                || is_canceled
+                || command.policy.classify(self.mode, Ok(status), took) == Disposition::Outcome;
             if !has_final_status || !self.is_abort_final(command, instance, status).await {
                 let why = format!("the response with status {status} was aborted");
                 response = Err(DeliveryError::Lost(why));
@@ -151,12 +153,12 @@ impl Lane {
         {
             response = Ok(outcome);
         }
-        let is_blocked = is_blocked && response.is_ok();
+        let is_any_status_final = (is_blocked || is_canceled) && response.is_ok();
         let is_credential_race =
             matches!(response, Ok(Outcome { status: 401, .. })) && self.is_credential_race(command, instance);
         let status = response.as_ref().map(|outcome| outcome.status);
         let is_outcome =
-            is_blocked || command.policy.classify(self.mode, status, took) == Disposition::Outcome;
+            is_any_status_final || command.policy.classify(self.mode, status, took) == Disposition::Outcome;
         let is_final = is_outcome && !is_credential_race;
         // A wrong outcome must not be recorded while its handler goes on.
         self.check_calls(command)?;
@@ -169,8 +171,20 @@ impl Lane {
             failed_call: calls.failure,
             is_rejected_batch,
             is_credential_race,
-            is_blocked,
+            is_any_status_final,
         })
+    }
+
+    /// Whether a cancellation makes a rejection the command's outcome.
+    async fn is_canceled(
+        &self,
+        command: &PendingCommand<'_>,
+        response: &Result<Outcome, DeliveryError>,
+        took: Duration,
+    ) -> bool {
+        let (Some(calls), Ok(outcome)) = (&command.calls, response) else { return false };
+        command.policy.classify(self.mode, Ok(outcome.status), took) != Disposition::Outcome
+            && calls.is_rejection_final().await
     }
 
     /// Sends one command. Also returns whether the response rejects the batch that contains it.

@@ -70,6 +70,9 @@ pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
     /// Follows what other agents do with the calls, also after this is dropped. `None` if a snapshot has them.
     fn watch(&self) -> Option<Arc<dyn CallWatch>>;
 
+    /// Whether a cancellation has reached this attempt, so that even a status that is usually retried is the outcome.
+    async fn is_rejection_final(&self) -> bool;
+
     /// When the command last waited for a call. That is now if it still does.
     fn last_wait(&self) -> Option<Instant>;
 
@@ -79,7 +82,7 @@ pub(crate) trait DeliveryCalls: Send + Sync + fmt::Debug {
     /// Ends an attempt, and prepares for another.
     fn end_attempt(&self, has_responded: bool) -> AttemptCalls;
 
-    /// Completes once the attempt after `failure` needs no backoff, because some agent has already begun it.
+    /// Completes once the attempt after `failure` needs no backoff, because some agent has begun it, or the command is canceled.
     async fn retried(&self, failure: &FailedCall);
 }
 

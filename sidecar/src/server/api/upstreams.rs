@@ -17,6 +17,7 @@ use crate::upstream::Error;
 mod exempt;
 mod forward;
 mod location;
+mod meter;
 mod record;
 mod redirect;
 mod source;

@@ -21,8 +21,8 @@ use super::pool::Destination;
 use super::relay::Accepted;
 use super::relayed::Relayed;
 use super::{
-    Proxy, caller, capture, cors, credentials, enrichments, forward, forwarded_for, reads, refusal, streamed,
-    upgrade,
+    Proxy, caller, capture, cors, credentials, enrichments, forward, forwarded_for, reads, refusal, resume,
+    rules, streamed, upgrade,
 };
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
@@ -114,6 +114,9 @@ impl Proxy {
             }
         }
         parts.extensions.insert(Caller(caller));
+        if let Some(cancellation) = rules::cancellation(&capture_settings.rules, &parts) {
+            parts.extensions.insert(cancellation);
+        }
         let limit = settings.max_body();
         headers_fit(&command, limit)?;
         let selected =
@@ -140,7 +143,7 @@ impl Proxy {
                 response.headers_mut().insert(DROPPED_HEADERS, names);
             }
         }
-        Ok(response)
+        Ok(resume::skip_received(&parts.headers, response))
     }
 
     async fn buffer(&self, body: RequestBody, settings: &Settings) -> Result<BufferedRequest, Problem> {
@@ -176,11 +179,19 @@ impl Proxy {
         let on_stream = (parts.version != Version::HTTP_10).then_some(on_stream);
         let committed = parts.extensions.get::<Relayed>().and_then(|relayed| relayed.committed);
         let caller = parts.extensions.get::<Caller>().map(|caller| caller.0.clone());
+        let cancellation = parts.extensions.get().copied().unwrap_or_default();
         let issuer = Issuer::new(&self.agent, &engine, parts);
         let mut proposal = Box::pin(async move {
             let uses_reserve = buffered.uses_reserve;
-            let mut proxied =
-                Proxied { on_stream, committed, caller, is_retry: false, has_default_wait, uses_reserve };
+            let mut proxied = Proxied {
+                on_stream,
+                committed,
+                caller,
+                is_retry: false,
+                has_default_wait,
+                uses_reserve,
+                cancellation,
+            };
             let enrich = enricher.as_mut().map(|enricher| enricher as _);
             let result =
                 engine.proposer.propose_up_to::<Problem>(limit, command, wait, &mut proxied, enrich).await;

@@ -9,9 +9,11 @@
 //! original path, which every replica interprets the same way.
 
 use decree_wire::document::Rule;
+use decree_wire::document::capture::{Cancellation, RuleExceptions};
 use decree_wire::pattern::{may_match, surely_matches};
 use decree_wire::spelling::normalizations;
 use decree_wire::treatment::is_form;
+use http::request::Parts;
 use http::{HeaderMap, Method, Uri, header};
 
 use crate::util::METHOD_OVERRIDES;
@@ -42,6 +44,14 @@ pub(super) fn matches<'a>(
     }
     let all = || methods.iter().map(String::as_str).chain([method.as_str()]);
     matches_path(rules.into_iter().filter(|rule| all().any(|candidate| has_method(rule, candidate))), uri)
+}
+
+/// What the first matching rule cancels. A request that could be for another path or method cancels nothing.
+pub(super) fn cancellation(rules: &[RuleExceptions], parts: &Parts) -> Option<Cancellation> {
+    let Parts { method, uri, headers, .. } = parts;
+    let first = rules.iter().find(|listed| matches([&listed.rule], method, uri, headers))?;
+    let is_certain = surely_matches_path(&first.rule, uri) && !overrides_method(uri, headers);
+    is_certain.then_some(first.cancellation)
 }
 
 /// The longest entry of `passThrough` that certainly covers the request.

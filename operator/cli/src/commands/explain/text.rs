@@ -165,7 +165,14 @@ impl Text {
             None => format!("Call {number} (request hash {hash}{duration})"),
         };
         let status = call.response.as_ref().map(|response| format!("status {}", response.status));
-        self.line(1, &format!("{title}: {}", status.as_deref().unwrap_or("no response recorded")));
+        let canceled = if call.canceled { ", canceled" } else { "" };
+        self.line(1, &format!("{title}: {}{canceled}", status.as_deref().unwrap_or("no response recorded")));
+        if let Some(upstream) = call.request.as_ref().and_then(|request| request.upstream.as_ref()) {
+            self.line(2, &format!("Upstream: {upstream}"));
+        }
+        if let Some(usage) = &call.usage {
+            self.line(2, &format!("Model: {usage}"));
+        }
         if let Some(prompt) = call.request.as_ref().and_then(|request| request.prompt.as_ref()) {
             self.line(2, "Prompt:");
             self.quote(2, &prompt.text);

@@ -113,8 +113,13 @@ fn enrichment_step(values: &[AddedValue]) -> Markup {
 
 fn call_step(class: &str, call: &Call) -> Markup {
     let labels = html! {
-        @if let Some(request) = &call.request { code { (request.line()) } }
+        @if let Some(request) = &call.request {
+            code { (request.line()) }
+            @if let Some(upstream) = &request.upstream { span.muted { "upstream " (upstream) } }
+        }
         @if let Some(response) = &call.response { (status_badge(response.status)) }
+        @if call.canceled { (badge(Tone::Neutral, "Canceled")) }
+        @if let Some(usage) = &call.usage { span.muted { (usage.to_string()) } }
         @if let Some((started, finished)) = call.started.zip(call.finished) {
             span.muted { (finished.saturating_sub(started)) " ms" }
         }

@@ -48,6 +48,10 @@ impl DeliveryCalls for WaitingCalls {
         Some(self.0.clone())
     }
 
+    async fn is_rejection_final(&self) -> bool {
+        false
+    }
+
     fn last_wait(&self) -> Option<Instant> {
         Some(Instant::now())
     }

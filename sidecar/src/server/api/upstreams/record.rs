@@ -22,6 +22,7 @@ use crate::features::calls::{self, Calls, CommandCalls, StreamFeed, Units};
 use crate::protocol::call_request::json_rpc::{self, Ids, RPC_IDS, Renumbering};
 use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::call_request::{CallRequest, MCP_SESSION, RequestHash};
+use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::stream::{StreamEnd, StreamHead};
 use crate::server::body::{BODY_TIMEOUT, body_timeout};
 use crate::server::listener::WritePause;
@@ -99,6 +100,7 @@ async fn resolve(
     let service = destination.service();
     let stand_in = hash.stand_in.clone();
     let ids = client.ids.clone();
+    let model = hash.summary.as_ref().and_then(|summary| summary.model.clone());
     let request = Request::from_parts(parts, body);
     let (feed, reader) = StreamFeed::new(&buffers);
     // A hook orders each read of a response, which it can do only for some clients.
@@ -107,7 +109,7 @@ async fn resolve(
     let calling = tokio::spawn(async move {
         calls
             .call(&command, hash, feed, |key| {
-                call_upstream(destination, &command, request, key, ids, is_listening)
+                call_upstream(destination, &command, request, key, ids, is_listening, model)
             })
             .await
     });
@@ -116,6 +118,10 @@ async fn resolve(
     }
     let result = calling.await.map_err(|error| Problem::unavailable(error.to_string()))?;
     let mut response = result.map_err(|error| not_recorded(&service, error, stand_in))?;
+    if response.is_canceled() {
+        // The client of a whole response has seen nothing of the stream.
+        response = RecordedResponse::canceled();
+    }
     if response.end() != StreamEnd::Complete {
         let detail = format!("the streamed response of {service} broke off");
         return Err(Problem::new(StatusCode::BAD_GATEWAY, "upstream-failed", "the upstream failed", detail));

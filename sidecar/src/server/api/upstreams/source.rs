@@ -9,18 +9,21 @@ use bytes::Bytes;
 use decree_wire::attributes::header::IDEMPOTENCY_KEY;
 use decree_wire::hook::{ANY_UPSTREAM, QUIET_HEADER};
 use decree_wire::level::LogCapability;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Body as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::forward::Destination;
+use super::meter::Meter;
 use super::redirect;
 use crate::features::calls::{Chunks, CommandCalls, UpstreamResponse, UpstreamStream};
 use crate::protocol::call_request::json_rpc::{Ids, RPC_IDS};
+use crate::protocol::call_request::model::ModelCall;
 use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse};
 use crate::protocol::calls::stream::{MAX_HEAD_BYTES, StreamHead, Unit};
+use crate::protocol::calls::usage::UsageReader;
 use crate::server::problem::Problem;
 use crate::upstream::{CALL_TIMEOUT, Error};
 
@@ -37,6 +40,7 @@ pub(super) async fn call_upstream(
     key: String,
     ids: Ids,
     is_listening: bool,
+    model: Option<ModelCall>,
 ) -> UpstreamResponse {
     let method = request.method().clone();
     let headers = request.headers_mut();
@@ -46,7 +50,8 @@ pub(super) async fn call_upstream(
         headers.entry(IDEMPOTENCY_KEY).or_insert(key);
     }
     let limit = call_timeout(&destination).await;
-    let deadline = Instant::now() + limit;
+    let started = Instant::now();
+    let deadline = started + limit;
     let (parts, body) = match timeout_at(deadline, Box::pin(send(&destination, command, request))).await {
         Ok(Ok(response)) => response.into_parts(),
         Ok(Err(error)) => return recorded(destination.error_response(&error)).await.into(),
@@ -63,6 +68,12 @@ pub(super) async fn call_upstream(
     }
     let may_stream = command.streams(&destination.name) && !body.is_end_stream();
     let unit = stream_unit(parts.status, &parts.headers);
+    let mut meter = model.filter(|_| parts.status.is_success()).map(|call| Meter {
+        metrics: destination.agent.metrics().models().clone(),
+        call,
+        started,
+        usage: UsageReader::new(unit),
+    });
     let unit = unit.filter(|unit| may_stream && (command.records_all || *unit != Unit::Frame));
     let head = unit.map(|unit| StreamHead { status: parts.status.as_u16(), headers: headers.clone(), unit });
     let buffers = destination.agent.buffers().clone();
@@ -70,6 +81,9 @@ pub(super) async fn call_upstream(
     if let Some(mut head) = head.filter(|head| head.encode().len() <= MAX_HEAD_BYTES) {
         if command.records_all && method == Method::GET && (is_listening || is_silent(&mut chunks).await) {
             head.headers.push((QUIET_HEADER.into(), "1".into()));
+        }
+        if let Some(mut meter) = meter {
+            chunks = chunks.inspect_ok(move |chunk| meter.push(chunk)).boxed();
         }
         return UpstreamResponse::Stream(UpstreamStream::new(head, chunks, &buffers));
     }
@@ -79,6 +93,9 @@ pub(super) async fn call_upstream(
             Ok(chunk) => body.append(chunk).await,
             Err(failure) => return failure.into(),
         }
+    }
+    if let Some(meter) = &mut meter {
+        meter.push(&body);
     }
     RecordedResponse::whole(parts.status.as_u16(), headers, body.freeze().into_bytes()).into()
 }
