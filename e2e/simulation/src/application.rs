@@ -18,7 +18,7 @@ use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, LONG_TURN_CLASS, ROLLING, SAVE_PATH};
 use crate::turns::Turn;
-use crate::world::{HandoverStep, TakenStep, World};
+use crate::world::{HandoverStep, Reply, TakenStep, World};
 use crate::{differing_calls, handovers, long_turns, sharing, turns, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
@@ -212,11 +212,15 @@ impl Application {
                 }
             }
         }
-        let outcomes = self.process.perform("crashes at a delivery", || self.handle(batch)).await?;
-        if let Some((id, replies)) = effect
-            && outcomes.iter().all(|outcome| outcome.status == 200)
-        {
-            turns::check_effect(&mut self.process.world.lock(), id, replies);
+        let mut outcomes = self.process.perform("crashes at a delivery", || self.handle(batch)).await?;
+        if let Some((id, replies)) = effect {
+            let is_canceled = replies.iter().any(Reply::is_canceled);
+            if outcomes.iter().all(|outcome| outcome.status == 200) {
+                turns::check_effect(&mut self.process.world.lock(), id, replies);
+            }
+            for outcome in outcomes.iter_mut().filter(|_| is_canceled) {
+                outcome.status = 503;
+            }
         }
         Ok(outcomes)
     }

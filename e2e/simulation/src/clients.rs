@@ -1,18 +1,19 @@
-//! Clients that propose commands, retry some of them, and check the responses.
+//! Clients that propose commands, retry or cancel some of them, and check the responses.
 
 use decree_sidecar::log::NewEntry;
 use decree_sidecar::replica::Resolution;
 use decree_sidecar::simulation::{self, Sidecar};
-use decree_wire::command::Command;
+use decree_wire::command::{Command, Identity, engine_source};
 use decree_wire::position::Position;
+use tokio::time::sleep;
 
 use crate::application::{KILL, REJECT, response};
 use crate::cluster::Cluster;
 use crate::model::KEY_ATTRIBUTE;
-use crate::scenario::{CLASSES, Level, ROLLING};
+use crate::scenario::{CLASSES, Level, ROLLING, Scenario};
 use crate::scheduler::Owner;
 use crate::world::World;
-use crate::{handovers, log, subscriptions};
+use crate::{cancellations, handovers, log, subscriptions, turns};
 
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
@@ -28,6 +29,16 @@ impl Clients {
             let position = self.propose(cluster, proposer);
             if let Some(proposer) = proposer {
                 acknowledge(cluster, proposer, position);
+            }
+            let is_cancelable = {
+                let world = cluster.world.lock();
+                world.scenario.has_cancellations && turns::is_turn(&world, position)
+            };
+            if is_cancelable
+                && cluster.once_in(3)
+                && let Some(id) = self.proposed.last().and_then(|command| command.id.clone())
+            {
+                cancel(cluster, id);
             }
             let chosen = cluster.random_pod();
             for index in 0..cluster.pods.len() {
@@ -176,4 +187,21 @@ fn acknowledge(cluster: &mut Cluster, index: usize, position: Position) {
         None
     };
     cluster.scheduler.spawn(Owner::Pod(responder), pod.span.clone(), Box::pin(client));
+}
+
+/// Asks one pod to cancel the command with `id` a little later, as `decree cancel` does.
+fn cancel(cluster: &mut Cluster, id: String) {
+    let index = cluster.random_pod();
+    let pod = &cluster.pods[index];
+    let Some(sidecar) = pod.sidecar.clone() else { return };
+    let world = cluster.world.clone();
+    let delay = cancellations::delay(&mut world.lock());
+    let client = async move {
+        sleep(delay).await;
+        if sidecar.cancel(&Identity { source: engine_source(&Scenario::engine()), id }).await {
+            world.lock().count("commands canceled by their ID");
+        }
+        None
+    };
+    cluster.scheduler.spawn(Owner::Pod(index), pod.span.clone(), Box::pin(client));
 }

@@ -34,6 +34,7 @@
 //! | 400 to 499 of every 600, and all from 1,000,000 | All three | Also with events that are poison for the receiving class |
 //! | 600 to 699 of every 1,200 | Origins, and resyncs from any pod | Each migration draws a secret, which all Ready agents of an activation must share. Another pod loads and checks a resync's snapshot first, and none serves that of an aborted one. Afterward, no agent applies a command with its old state. |
 //! | 1,350 to 1,449 of every 2,400 | Streamed calls, whose upstream breaks off or whose caller crashes or stops. The application reacts to errors, leaves streams and exceeds time limits. | Every replica and replay gets the same lines and the same end, and applies a command with the same. No incomplete stream ends without an error. |
+//! | 1,950 to 2,049 | The same, and turns are canceled at any point | Only calls to the model are cut, none follows, and the command's 503 is its outcome. |
 //! | 2,400 to 2,499 of every 4,800 | In place of the other faults, one pod or every pod fails a write that another acknowledges. Then its sidecar restarts, its journal is damaged, or its peers go away. | It stores no snapshot, and sends no event once it reports that. Deleting it, or a resync, repairs the class. |
 //! | 2,600 to 2,603 | In place of the faults, turns of 150 seconds with keys | Each snapshot stops the keys only once, is stored, and reports its wait for the pacing. |
 //! | 2,700 to 3,199 | Three dedicated voters trim the log in place of the operator, and wait for no agent. They crash and learn of skips late, and sidecars stay down until a trim has overtaken them. | All of the above, in the features that these seeds have |
@@ -65,6 +66,7 @@ use parking_lot::Mutex;
 mod administrator;
 mod application;
 mod bucket;
+mod cancellations;
 mod clients;
 mod cluster;
 mod damage;
@@ -111,8 +113,8 @@ mod world;
 pub use divergence::STATE_LOSSES;
 pub use handover_crashes::HANDOVER_CRASHES;
 pub use scenario::{
-    COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS, OLD_LEVEL_SEEDS,
-    READ_SEEDS, SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS, VOTER_SEEDS,
+    CANCEL_SEEDS, COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, KEYED_SEEDS, LONG_TURN_SEEDS,
+    OLD_LEVEL_SEEDS, READ_SEEDS, SHARING_SEEDS, STREAM_SEEDS, SUBSCRIPTION_SEEDS, VOTER_SEEDS,
 };
 pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;

@@ -34,6 +34,8 @@ pub(crate) const SHARING_PERIOD: u64 = 1200;
 /// The first seeds whose calls are streamed. Half of them have keys. The pattern repeats after `STREAM_PERIOD` seeds.
 pub const STREAM_SEEDS: Range<u64> = 1350..1450;
 pub(crate) const STREAM_PERIOD: u64 = 2400;
+/// The seeds in which turns with streams are canceled. Half of them have keys.
+pub const CANCEL_SEEDS: Range<u64> = 1950..2050;
 /// The first seeds in which the pods' calls differ. They repeat like those with streams.
 pub const DIFFERING_CALL_SEEDS: Range<u64> = 1280..1330;
 /// The first seeds whose log starts at an old protocol level, with the features of the seeds from 0. Two thirds of them
@@ -166,6 +168,8 @@ pub(crate) struct Scenario {
     pub(crate) shares_first_start: bool,
     /// One call of each command is streamed.
     pub(crate) has_streams: bool,
+    /// See [`crate::cancellations`].
+    pub(crate) has_cancellations: bool,
     /// See [`crate::differing_calls`].
     pub(crate) has_differing_calls: bool,
     /// Applications of the class [`ROLLING`] fail acknowledged writes, and there are no random faults.
@@ -225,6 +229,7 @@ impl Scenario {
             shares_state: false,
             shares_first_start: false,
             has_streams: false,
+            has_cancellations: false,
             has_differing_calls: false,
             fails_writes: false,
             has_long_turns: false,
@@ -343,6 +348,16 @@ impl Scenario {
         self.add_calls();
     }
 
+    /// A canceled command's rejection is its outcome, so the model could not say whether a poison command is applied.
+    pub(crate) fn add_cancellations(&mut self) {
+        self.has_cancellations = true;
+        self.add_streams();
+        self.poison_rate = 0.0;
+        if let Some(rollouts) = &mut self.rollouts {
+            rollouts.bug_rate = 0.0;
+        }
+    }
+
     pub(crate) fn add_differing_calls(&mut self) {
         self.has_differing_calls = true;
         self.add_calls();
@@ -372,7 +387,7 @@ impl Scenario {
         Incarnation("memory-1".into())
     }
 
-    fn engine() -> EngineName {
+    pub(crate) fn engine() -> EngineName {
         EngineName { namespace: "simulation".into(), name: "engine".into() }
     }
 

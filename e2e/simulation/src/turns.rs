@@ -6,6 +6,9 @@
 //!
 //! **Every application that accepts a command has got the same from its calls, live or in a replay. A call that an
 //! application has seen succeed never reaches the upstream again.**
+//!
+//! A turn that notices its cancellation still calls the tool, applies what it has got, and responds with 503. **Only the plan is
+//! cut, no later call is made, and that response is the outcome.**
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +20,7 @@ use tokio::time::sleep;
 use crate::process::Process;
 use crate::scenario::UPSTREAM;
 use crate::world::{Reply, TurnId, World};
-use crate::{streams, upstream};
+use crate::{cancellations, streams, upstream};
 
 const ERROR_EVENT: &str = "{\"error\": \"overloaded\"}\n";
 /// The probability of each kind of failure.
@@ -30,6 +33,10 @@ impl Reply {
 
     fn has_succeeded(&self) -> bool {
         self.end == Some(Ok(true)) && !self.has_error_event()
+    }
+
+    pub(crate) fn is_canceled(&self) -> bool {
+        self.end == Some(Err(CallError::Canceled))
     }
 
     /// The sidecar had no record for it.
@@ -65,9 +72,12 @@ impl Turn<'_> {
             biased;
             replies = self.make_calls() => replies,
             never = time_limit => match never {},
+            never = cancellations::interrupt(self.process, self.id.0, self.id.1) => match never {},
         };
         if replies.is_none() {
-            self.process.world.lock().count("turns rejected after a failed call");
+            let mut world = self.process.world.lock();
+            world.count("turns rejected after a failed call");
+            world.turns.rejected.insert(self.id);
         }
         replies
     }
@@ -80,18 +90,38 @@ impl Turn<'_> {
         if plan.missing().is_some() {
             return Some(vec![plan]);
         }
+        if plan.is_canceled() {
+            let tool = self.call("tool after the cut".into(), false).await;
+            if !tool.is_canceled() && tool.end != Some(Err(CallError::Cut)) && tool.missing().is_none() {
+                self.process
+                    .world
+                    .lock()
+                    .fail(&format!("turn {:?} got {tool:?} after its cancellation", self.id));
+            }
+            return Some(vec![plan, tool]);
+        }
         let step = plan.lines.first().filter(|_| !needs_whole_plan || plan.has_succeeded())?;
         let (tool, ledger) = tokio::join!(biased; self.call(format!("tool {step:?}"), false), self.call("ledger".into(), false));
-        (tool.has_succeeded() || tool.missing().is_some()).then(|| vec![plan, tool, ledger])
+        // The cut of a plan that was left would make a rejection final, which the model of the log cannot express.
+        let must_accept =
+            leaves_plan && self.has_cancellations() || tool.is_canceled() || ledger.is_canceled();
+        (must_accept || tool.has_succeeded() || tool.missing().is_some()).then(|| vec![plan, tool, ledger])
+    }
+
+    fn has_cancellations(&self) -> bool {
+        self.process.world.lock().scenario.has_cancellations
     }
 
     async fn call(&self, request: String, leaves_early: bool) -> Reply {
         let (class, position, rules) = self.id;
         let prompt = format!("{request} {rules}");
+        let is_plan = request == "plan";
+        let reads_to_end = self.has_cancellations();
         let key = (self.id, request);
         let upstream = respond(Arc::clone(self.process), key.clone());
         let mut reply = Reply { lines: Vec::new(), end: None };
-        match self.upstreams.open(position, UPSTREAM, prompt.into(), upstream).await {
+        match self.upstreams.open(position, UPSTREAM, prompt.into(), is_plan && reads_to_end, upstream).await
+        {
             Ok(mut stream) => {
                 while let Some(line) = stream.next_line().await {
                     reply.lines.push(line);
@@ -100,7 +130,7 @@ impl Turn<'_> {
                         return reply;
                     }
                     // As the clients of models do.
-                    if reply.has_error_event() {
+                    if reply.has_error_event() && !reads_to_end {
                         self.process.world.lock().count("error events");
                         return reply;
                     }
@@ -110,7 +140,20 @@ impl Turn<'_> {
             Err(error) => reply.end = Some(Err(error)),
         }
         let mut world = self.process.world.lock();
-        if reply.has_succeeded() {
+        if reply.is_canceled() {
+            let is_cut = !reply.lines.is_empty();
+            world.count(if is_cut {
+                "streams cut by a cancellation"
+            } else {
+                "calls refused after a cancellation"
+            });
+            if is_cut && !is_plan {
+                world.fail(&format!("call {key:?} is not a model's, but was cut"));
+            }
+            if world.turns.rejected.contains(&self.id) {
+                world.count("cancellations that end a retry");
+            }
+        } else if reply.has_succeeded() {
             world.turns.succeeded.insert(key);
         } else if let Some(error) = reply.missing()
             && !upstream::may_lack_record(&mut world, class, position, error)

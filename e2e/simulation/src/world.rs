@@ -16,10 +16,10 @@ use crate::damage::Damage;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, DIFFERING_CALL_SEEDS, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS, KEYED_SEEDS,
-    LONG_TURN_SEEDS, Level, OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, READ_SEEDS, ROLLING, SHARING_PERIOD,
-    SHARING_SEEDS, STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
-    VOTER_SEEDS,
+    CANCEL_SEEDS, COMBINED_SEEDS, ClassId, DIFFERING_CALL_SEEDS, FAILED_WRITE_PERIOD, FAILED_WRITE_SEEDS,
+    KEYED_SEEDS, LONG_TURN_SEEDS, Level, OLD_LEVEL_SEEDS, ONLY_COMBINED_FROM, READ_SEEDS, ROLLING,
+    SHARING_PERIOD, SHARING_SEEDS, STREAM_PERIOD, STREAM_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS,
+    Scenario, VOTER_SEEDS,
 };
 use crate::shared_states::SharedStates;
 use crate::window::Window;
@@ -67,6 +67,7 @@ pub(crate) struct Turns {
     /// What the first application that accepted a command had got.
     pub(crate) effects: BTreeMap<TurnId, Vec<Reply>>,
     pub(crate) succeeded: BTreeSet<(TurnId, String)>,
+    pub(crate) rejected: BTreeSet<TurnId>,
 }
 
 /// What an application has got from one call.
@@ -249,6 +250,8 @@ impl World {
             scenario.add_streams();
         } else if DIFFERING_CALL_SEEDS.contains(&(seed % STREAM_PERIOD)) {
             scenario.add_differing_calls();
+        } else if CANCEL_SEEDS.contains(&seed) {
+            scenario.add_cancellations();
         }
         if LONG_TURN_SEEDS.contains(&seed) {
             scenario.add_long_turns();

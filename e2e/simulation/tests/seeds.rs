@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, LONG_TURN_SEEDS,
-    OLD_LEVEL_SEEDS, READ_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES, STREAM_SEEDS,
-    SUBSCRIPTION_SEEDS, VOTER_SEEDS, run, run_all,
+    CANCEL_SEEDS, COMBINED_SEEDS, DIFFERING_CALL_SEEDS, FAILED_WRITE_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS,
+    LONG_TURN_SEEDS, OLD_LEVEL_SEEDS, READ_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS, STATE_LOSSES,
+    STREAM_SEEDS, SUBSCRIPTION_SEEDS, VOTER_SEEDS, run, run_all,
 };
 
 /// It takes 70 seeds to aim a crash at each party and step of a handover, and not every run gets to that step.
@@ -82,6 +82,24 @@ fn seeds_with_streams_give_every_replica_the_same_lines_and_the_same_end() {
         ("error events", 5),
         ("turns that exceed their time limit", 1),
         ("sidecars that cut their calls", 10),
+        ("overlapping deliveries", 10),
+        ("snapshots stored", 5),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+fn seeds_with_cancellations_end_every_replica_at_the_same_point() {
+    let middle = CANCEL_SEEDS.start.midpoint(CANCEL_SEEDS.end);
+    let report = run_without_failure(middle - 8..middle + 8);
+    for (what, least) in [
+        ("commands canceled by their ID", 10),
+        ("streams cut by a cancellation", 10),
+        ("calls refused after a cancellation", 100),
+        ("cancellations that end a retry", 5),
+        ("cancellations during a handover", 1),
+        ("streams broken by a lost caller", 1),
         ("overlapping deliveries", 10),
         ("snapshots stored", 5),
     ] {
