@@ -7,6 +7,7 @@ import com.sun.net.httpserver.HttpServer;
 import dev.langchain4j.agent.tool.Tool;
 import dev.langchain4j.data.message.ChatMessageDeserializer;
 import dev.langchain4j.data.message.ChatMessageSerializer;
+import dev.langchain4j.exception.LangChain4jException;
 import dev.langchain4j.memory.ChatMemory;
 import dev.langchain4j.memory.chat.MessageWindowChatMemory;
 import dev.langchain4j.model.openai.OpenAiChatModel;
@@ -107,6 +108,13 @@ public class Assistant {
         }
     }
 
+    static void reply(HttpExchange exchange, int status, Object value) throws IOException {
+        byte[] response = JSON.writeValueAsBytes(value);
+        exchange.getResponseHeaders().set("Content-Type", "application/json");
+        exchange.sendResponseHeaders(status, response.length);
+        exchange.getResponseBody().write(response);
+    }
+
     public static void main(String[] arguments) throws IOException {
         var assistant = new Assistant();
         int port = Integer.parseInt(System.getenv().getOrDefault("PORT", "8000"));
@@ -116,11 +124,15 @@ public class Assistant {
             var body = JSON.readTree(exchange.getRequestBody());
             if (route.matches("POST /chat/[^/]+/stream")) {
                 assistant.stream(route.split("/")[2], body.path("message").asText(), exchange);
+            } else if (route.matches("POST /chat/[^/]+/stop")) {
+                // Decree has ended the running turn by the time it delivers this request.
+                exchange.sendResponseHeaders(204, -1);
             } else {
-                byte[] response = JSON.writeValueAsBytes(assistant.respond(route, body));
-                exchange.getResponseHeaders().set("Content-Type", "application/json");
-                exchange.sendResponseHeaders(200, response.length);
-                exchange.getResponseBody().write(response);
+                try {
+                    reply(exchange, 200, assistant.respond(route, body));
+                } catch (LangChain4jException error) {
+                    reply(exchange, 500, Map.of("error", "the model did not answer"));
+                }
             }
             exchange.close();
         });

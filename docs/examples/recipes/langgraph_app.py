@@ -48,6 +48,11 @@ async def stream(name: str, message: Annotated[str, Body(embed=True)]) -> Stream
     return StreamingResponse(events(), media_type="text/event-stream")
 
 
+@app.post("/chat/{name}/stop", status_code=204)
+async def stop() -> None:
+    """Decree has ended the running turn by the time it delivers this request."""
+
+
 @app.get("/state")
 async def save() -> dict[str, Any]:
     state = {}

@@ -1,7 +1,7 @@
 """A stand-in for OpenAI's Chat Completions and Responses APIs, with HTTPS and streaming.
 
 Given tools, it calls `book` for each word of a user's message, all at once. Otherwise it answers at random.
-It prints the first message of each call, and each streamed answer after its last token.
+It prints the first message of each call, each streamed answer after its last token, and each broken connection.
 While the file `pause-calls` exists, it responds to no call. `pause-streams` holds an answer after its first token,
 and `break-streams` closes its connection there.
 """
@@ -11,6 +11,7 @@ import os
 import re
 import ssl
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -143,6 +144,9 @@ class Handler(BaseHTTPRequestHandler):
 
 class Server(ThreadingHTTPServer):
     request_queue_size = 256
+
+    def handle_error(self, request: object, client_address: object) -> None:
+        log("broken", repr(sys.exception()))
 
 
 if not os.path.exists("model.crt"):

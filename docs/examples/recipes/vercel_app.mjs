@@ -42,6 +42,8 @@ express()
     const stream = createUIMessageStream({ execute: ({ writer }) => writer.merge(result.toUIMessageStream()) });
     await pipeUIMessageStreamToResponse({ response, stream });
   })
+  // Decree has ended the running turn by the time it delivers this request.
+  .post('/chat/:name/stop', (_, response) => response.sendStatus(204))
   .get('/state', (_, response) => response.json(Object.fromEntries(history)))
   .post('/restore', (request, response) => {
     history = new Map(Object.entries(request.body));

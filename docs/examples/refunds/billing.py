@@ -9,7 +9,7 @@ from a2a.server.tasks import TaskUpdater
 from server import serve
 
 LIMIT = 100
-PRICES = {"1001": 25, "1002": 40, "1003": 900}
+PRICES = {"1001": 25, "1002": 40, "1003": 900, "1004": 60}
 
 payments = httpx.AsyncClient(timeout=60, headers={"User-Agent": os.environ.get("HOSTNAME", "billing")})
 refunded: dict[str, str] = {}

@@ -7,6 +7,7 @@ mod conversations;
 mod java;
 mod mcp;
 mod model;
+mod stop;
 
 use std::fs;
 use std::path::{Path, PathBuf};

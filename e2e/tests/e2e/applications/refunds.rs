@@ -31,7 +31,8 @@ fn a_killed_billing_pod_leaves_one_refund() -> Result<()> {
 
     let mut session = start_agents(&terminal, &example, start)?;
     follow(&mut terminal, &session, &["support"], requests)?;
-    ensure!(refunds(&example)?.len() == 1, "{:?}", refunds(&example)?);
+    let paid = refunds(&example)?;
+    ensure!(paid.iter().map(|refund| &refund["order"]).eq(["1001", "1004"]), "{paid:?}");
     stop(&mut session)?;
 
     // The A2A SDK sends a keep-alive after 15 seconds of silence, which a replay does not have.

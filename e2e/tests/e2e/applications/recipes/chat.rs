@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::client::{self, Client, Request};
+use decree_e2e::util::threads::join;
 use serde_json::{Value, json};
 
 use super::model::Model;
+use crate::applications::send;
 use crate::applications::session::{Session, until};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The model calls a tool for each word, so this message takes three parallel tools and two model calls.
 pub(super) const CITIES: &str = "Rome Lima Bern";
+/// A no-break space has no word for the model. LangChain4j would refuse an ordinary one as a blank message.
+const NO_CITY: &str = "\u{a0}";
 
 /// Sends a message until it is acknowledged, and returns the answer. `path` may be that of a streaming route.
 pub(super) fn ask(url: &str, path: &str, id: &str, message: &str) -> Result<String> {
@@ -54,11 +58,54 @@ pub(super) fn stream(session: &Session, model: &Model<'_>, path: &str, id: &str)
 /// model call and no tool.
 pub(super) fn break_stream(session: &Session, model: &Model<'_>, path: &str, id: &str) -> Result<()> {
     let pause = model.pause_streams()?;
-    // A no-break space has no word for the model. LangChain4j would refuse an ordinary one as a blank message.
-    let mut lines = open(session, path, id, "\u{a0}")?;
+    let mut lines = open(session, path, id, NO_CITY)?;
     first_token(&mut lines)?;
     let _broken = model.break_streams()?;
     drop(pause);
+    ensure_broken(lines)
+}
+
+/// Like [`break_stream`], but the model only pauses, and `stop` must end its answer.
+pub(super) fn stop_stream(
+    session: &Session,
+    model: &Model<'_>,
+    path: &str,
+    id: &str,
+    stop: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let _pause = model.pause_streams()?;
+    let mut lines = open(session, path, id, NO_CITY)?;
+    first_token(&mut lines)?;
+    stop()?;
+    ensure_broken(lines)
+}
+
+/// Checks that `stop` ends a turn whose model has not responded yet.
+pub(super) fn stop_before_answer(
+    session: &Session,
+    model: &Model<'_>,
+    path: &str,
+    id: &str,
+    stop: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let earlier = model.calls()?;
+    let pause = model.pause_calls()?;
+    let headers = [("content-type", "application/json"), ("idempotency-key", id)];
+    let body = json!({"message": NO_CITY}).to_string();
+    let url = session.url.as_str();
+    let reply = std::thread::scope(|scope| {
+        let turn = scope.spawn(|| send(url, "POST", path, &headers, &body));
+        let stopped =
+            until("the call", || Ok((model.calls()? > earlier).then_some(()))).and_then(|()| stop());
+        drop(pause);
+        stopped?;
+        join(turn)?
+    })?;
+    ensure!(matches!(reply.status, 410 | 500), "{reply:?}");
+    Ok(())
+}
+
+fn ensure_broken(lines: impl Iterator<Item = io::Result<String>>) -> Result<()> {
     for line in lines {
         match line {
             Ok(line) if line.contains(r#""type":"error""#) => return Ok(()),

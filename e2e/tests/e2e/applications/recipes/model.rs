@@ -84,6 +84,11 @@ impl<'a> Model<'a> {
         self.printed("answer")
     }
 
+    /// The number of responses that it could not finish.
+    pub(super) fn broken(&self) -> Result<usize> {
+        Ok(self.lines("broken")?.len())
+    }
+
     /// Holds back every response.
     pub(super) fn pause_calls(&self) -> Result<ControlFile> {
         ControlFile::new(self.recipes.path.join("pause-calls"))
