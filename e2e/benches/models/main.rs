@@ -9,6 +9,7 @@ mod history;
 mod hook;
 mod keys;
 mod model;
+mod stop;
 mod streams;
 mod thousand;
 
@@ -61,6 +62,8 @@ enum Part {
     Keys,
     /// The time to the first token, and the longest gap between tokens
     Streams,
+    /// The time to stop an answer, and to resume one
+    Stop,
     /// The bytes that the log stores for the 10th and the 100th turn of a conversation
     History,
     /// The rate and the memory with a thousand conversations
@@ -96,6 +99,9 @@ fn main() -> Result<()> {
     if is_selected(Part::Streams) {
         runtime
             .block_on(streams::run(Rates { clients: vec![1, CONVERSATIONS], ..rates.clone() }, &sidecar))?;
+    }
+    if is_selected(Part::Stop) {
+        runtime.block_on(stop::run(&rates.report, &sidecar))?;
     }
     if is_selected(Part::History) {
         runtime.block_on(history::run(&sidecar))?;

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use decree_bench::server;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::{Request, Response};
+use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, interval_at};
 
 const ANSWER: &str = r#"{"score":0.25}"#;
@@ -26,23 +28,27 @@ pub(crate) const EVENT: &str = concat!(
 /// Listens on loopback until the process exits.
 pub(crate) struct Model {
     pub(crate) address: SocketAddr,
+    /// Notified when a client closes its connection during an answer.
+    pub(crate) cut: Arc<Notify>,
 }
 
 impl Model {
     pub(crate) async fn start(delay: Duration) -> Result<Self> {
         let address = server::start(move |request| respond(request, delay)).await?;
-        Ok(Self { address })
+        Ok(Self { address, cut: Arc::default() })
     }
 
     /// A model whose prompt is the number of milliseconds that it takes.
     pub(crate) async fn start_with_delay_in_prompt() -> Result<Self> {
-        Ok(Self { address: server::start(respond_as_prompted).await? })
+        Ok(Self { address: server::start(respond_as_prompted).await?, cut: Arc::default() })
     }
 
     /// A model that sends `tokens` server-sent events, each after `interval`.
     pub(crate) async fn start_streaming(tokens: usize, interval: Duration) -> Result<Self> {
-        let address = server::start_streaming(move |request| stream(request, tokens, interval)).await?;
-        Ok(Self { address })
+        let cut = Arc::<Notify>::default();
+        let shared = Arc::clone(&cut);
+        let respond = move |request| stream(request, tokens, interval, Arc::clone(&shared));
+        Ok(Self { address: server::start_streaming(respond).await?, cut })
     }
 }
 
@@ -58,9 +64,14 @@ async fn respond_as_prompted(request: Request<Incoming>) -> Result<Response<Full
     Ok(Response::new(Full::from(ANSWER)))
 }
 
-async fn stream(request: Request<Incoming>, tokens: usize, interval: Duration) -> Result<Response<Tokens>> {
+async fn stream(
+    request: Request<Incoming>,
+    tokens: usize,
+    interval: Duration,
+    cut: Arc<Notify>,
+) -> Result<Response<Tokens>> {
     request.into_body().collect().await?;
-    let body = Tokens { remaining: tokens, interval: interval_at(Instant::now() + interval, interval) };
+    let body = Tokens { remaining: tokens, interval: interval_at(Instant::now() + interval, interval), cut };
     Ok(Response::builder().header("content-type", "text/event-stream").body(body)?)
 }
 
@@ -68,6 +79,15 @@ async fn stream(request: Request<Incoming>, tokens: usize, interval: Duration) -
 struct Tokens {
     remaining: usize,
     interval: Interval,
+    cut: Arc<Notify>,
+}
+
+impl Drop for Tokens {
+    fn drop(&mut self) {
+        if self.remaining > 0 {
+            self.cut.notify_waiters();
+        }
+    }
 }
 
 impl Body for Tokens {
