@@ -16,7 +16,7 @@ use crate::instance::Instance;
 use crate::model::{self, Revision};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
-use crate::scenario::{CLASSES, Class, ClassId, FAILED_WRITE, LONG_TURN_CLASS, ROLLING, SAVE_PATH};
+use crate::scenario::{CLASSES, ClassId, FAILED_WRITE, LONG_TURN_CLASS, ROLLING, SAVE_PATH, response};
 use crate::turns::Turn;
 use crate::world::{HandoverStep, Reply, TakenStep, World};
 use crate::{differing_calls, handovers, long_turns, sharing, turns, upstream};
@@ -28,11 +28,6 @@ pub(crate) const REJECT: &str = "reject";
 
 /// The status of an idempotent command's second delivery. Subscriptions select only the first.
 const ALREADY_APPLIED: u16 = 208;
-
-/// The body of the response to a command after which the state has `hash`.
-pub(crate) fn response(class: &Class, hash: u64) -> Bytes {
-    if class.is_opaque { Bytes::new() } else { Bytes::copy_from_slice(&hash.to_be_bytes()) }
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Container {

@@ -7,10 +7,10 @@ use decree_wire::command::{Command, Identity, engine_source};
 use decree_wire::position::Position;
 use tokio::time::sleep;
 
-use crate::application::{KILL, REJECT, response};
+use crate::application::{KILL, REJECT};
 use crate::cluster::Cluster;
 use crate::model::KEY_ATTRIBUTE;
-use crate::scenario::{CLASSES, Level, ROLLING, Scenario};
+use crate::scenario::{CLASSES, Level, ROLLING, Scenario, response};
 use crate::scheduler::Owner;
 use crate::world::World;
 use crate::{cancellations, handovers, log, subscriptions, turns};

@@ -6,10 +6,9 @@ use std::time::Duration;
 use decree_sidecar::simulation::{self, Sidecar};
 use decree_wire::position::Position;
 
-use crate::application::response;
 use crate::cluster::Cluster;
 use crate::missing_writes;
-use crate::scenario::{ClassId, FAILED_WRITE};
+use crate::scenario::{ClassId, FAILED_WRITE, response};
 use crate::world::World;
 
 /// How long the cursor stands still before an agent rebuilds its application to regain the outcomes.

@@ -3,9 +3,8 @@
 use decree_sidecar::simulation::StoredSnapshot;
 use decree_wire::position::Position;
 
-use crate::application::response;
 use crate::pod::Pod;
-use crate::scenario::{CLASSES, ROLLING};
+use crate::scenario::{CLASSES, ROLLING, response};
 use crate::world::World;
 use crate::{disputes, liveness, sharing};
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use decree_sidecar::simulation::{Configuration, VoterConfiguration};
 use decree_wire::PROTOCOL_LEVEL;
 use decree_wire::document::StateCheck;
@@ -89,6 +90,11 @@ pub(crate) struct Class {
     pub(crate) aborts: bool,
     /// How often its digests were reset.
     pub(crate) digest_generation: u64,
+}
+
+/// The body of the response to a command after which the state has `hash`.
+pub(crate) fn response(class: &Class, hash: u64) -> Bytes {
+    if class.is_opaque { Bytes::new() } else { Bytes::copy_from_slice(&hash.to_be_bytes()) }
 }
 
 impl Class {

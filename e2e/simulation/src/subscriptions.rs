@@ -6,9 +6,8 @@ use decree_sidecar::simulation::{self, AppendedEvents, SelectedEvent, Sidecar};
 use decree_wire::command::Command;
 use decree_wire::position::Position;
 
-use crate::application::response;
 use crate::feed::Feed;
-use crate::scenario::{ClassId, Route};
+use crate::scenario::{ClassId, Route, response};
 use crate::world::World;
 use crate::{disputes, missing_writes};
 
