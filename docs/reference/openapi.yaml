@@ -336,6 +336,26 @@ paths:
             application/json: {schema: {$ref: "#/components/schemas/RequestedSnapshot"}}
         default: {$ref: "#/components/responses/Problem"}
 
+  /v1/erase:
+    post:
+      operationId: erase
+      tags: [backup]
+      summary: Begin to erase what the application has deleted
+      description: >-
+        It [deletes the history](../how-to/erase.md) of every class up to now, whatever `snapshots.retain` says. The response is 409 without
+        `snapshots.eraseAfter`, where that cannot hold, and below protocol level 23.
+      responses:
+        "202":
+          description: It has finished once `snapshots.erasure.position` in every agent's status has reached `position`.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [position]
+                properties:
+                  position: {$ref: "#/components/schemas/Position"}
+        default: {$ref: "#/components/responses/Problem"}
+
   /v1/export:
     post:
       operationId: exportHistory
@@ -1066,6 +1086,7 @@ components:
         | `snapshots.newest` | `position`, compressed `bytes` and `time` (Unix milliseconds) of the class's newest snapshot. `trimBefore` is the position before which the class does not need the log. |
         | `snapshots.kept` | Positions of the class's usable snapshots, oldest first. |
         | `snapshots.restorableFrom` | The time from which the class can be exported at every moment, in Unix milliseconds. Null while the history reaches back to the log's start, and absent while it is unknown. It can lag a trim by 10 seconds. |
+        | `snapshots.erasure` | With `eraseAfter`, the last erasure that has finished: its `position`, and the time `erasedBefore` in Unix milliseconds. Both are null until one is known. `waitsFor` says what holds up a later one. |
         | `snapshots.restored` | Position of the snapshot from which this sidecar process last restored the application. |
         | `snapshots.busy`, `.saved`, `.failed` | Whether this agent is taking a snapshot, and its attempts, as in the metrics. |
         | `snapshots.stateBytes`, `.volumeBytes`, `.saveMs` | The uncompressed size of the newest snapshot, the size of the sidecar's volume, and how long this agent's last save took. Each is absent while it is unknown. |

@@ -332,8 +332,13 @@ mod tests {
     #[test]
     fn a_trim_renews_the_settings_and_is_recorded_before_it_deletes() {
         let mut planner = planner();
-        let report =
-            SnapshotReport { position: Position(90), bytes: 1, time: 0, trim_before: Some(Position(70)) };
+        let report = SnapshotReport {
+            position: Position(90),
+            bytes: 1,
+            time: 0,
+            trim_before: Some(Position(70)),
+            erased_before: None,
+        };
         let agents = agents(Heartbeat {
             position: Some(Position(100)),
             snapshot: Some(report),

@@ -7,6 +7,7 @@ pub(crate) mod call_entries;
 pub(crate) mod call_request;
 pub(crate) mod calls;
 pub(crate) mod cloud_event;
+pub(crate) mod erasure;
 pub(crate) mod long_commands;
 pub(crate) mod note;
 pub(crate) mod pacing;

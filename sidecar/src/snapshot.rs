@@ -43,6 +43,7 @@ pub(crate) mod control_reader;
 pub(crate) mod copies;
 pub(crate) mod deferred_writer;
 pub(crate) mod download;
+pub(crate) mod erasure;
 pub(crate) mod error;
 pub(crate) mod files;
 pub(crate) mod fuzz;
@@ -154,6 +155,7 @@ struct Inner {
     preparation: Mutex<Option<Preparation>>,
     /// When the parts of large snapshots in the local store were last verified, by name.
     verified: Mutex<BTreeMap<String, Instant>>,
+    erasure: watch::Sender<erasure::progress::Progress>,
 }
 
 /// A round that this agent has won, and the capture that its replica is working on.

@@ -2741,6 +2741,17 @@ spec:
                     - account
                     - container
                     type: object
+                  eraseAfter:
+                    description: |-
+                      Data that the application has deleted leaves Decree's storage within this time, for example `720h`. Every class
+                      needs `snapshot`, and `retain` must be shorter. On Kafka, it implies `trimLog`. Minimum: 1m. Default: no limit.
+                      See docs/how-to/erase.md.
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: snapshots.eraseAfter must use the units ms, s, m or h, and be at least 1m, for example 720h for 30 days
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')
                   every:
                     default: 3600s
                     description: 'A snapshot is also taken after this much time, if there are new commands. Minimum: 1s. Default: 1h.'
@@ -3800,6 +3811,11 @@ spec:
                     class:
                       default: ''
                       description: Name of the class.
+                      type: string
+                    erasedBefore:
+                      description: 'With `spec.snapshots.eraseAfter`: nothing that was deleted before this time is still stored.'
+                      format: date-time
+                      nullable: true
                       type: string
                     log:
                       default: ''

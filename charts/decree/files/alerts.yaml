@@ -48,7 +48,7 @@ groups:
     expr: |-
       max by (engine, reason) (
         (
-          (decree_trouble{reason=~"ArchiveStalled|BelowVoters|CertificateExpiring|DataVolumeNearlyFull|HeartbeatsUnheard|LogDamaged|LogEphemeral|LogTimeAhead|LogTrimmed|MembersRefused|SingleCopy|SnapshotArchived|SnapshotDamaged|SnapshotRejected|SnapshotsRetained|SnapshotStoreUnavailable|StaleDisk|StateCheckFailed|VotersBlocked|VotersMissing|VotersUnlisted"} and decree_trouble offset 5m)
+          (decree_trouble{reason=~"ArchiveStalled|BelowVoters|CertificateExpiring|DataVolumeNearlyFull|ErasureOverdue|HeartbeatsUnheard|LogDamaged|LogEphemeral|LogTimeAhead|LogTrimmed|MembersRefused|SingleCopy|SnapshotArchived|SnapshotDamaged|SnapshotRejected|SnapshotsRetained|SnapshotStoreUnavailable|StaleDisk|StateCheckFailed|VotersBlocked|VotersMissing|VotersUnlisted"} and decree_trouble offset 5m)
           or (decree_operator_reason{group="DataAtRisk", reason!~"SnapshotFailed|VolumeNearlyFull"} and decree_operator_reason offset 5m)
         )
         unless (

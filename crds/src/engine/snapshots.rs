@@ -46,6 +46,14 @@ pub struct Snapshots {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')")
         .message("snapshots.retain must use the units ms, s, m or h, and be at least 1m, for example 168h for seven days"))]
     pub retain: Option<Duration>,
+    /// Data that the application has deleted leaves Decree's storage within this time, for example `720h`. Every class
+    /// needs `snapshot`, and `retain` must be shorter. On Kafka, it implies `trimLog`. Minimum: 1m. Default: no limit.
+    /// See docs/how-to/erase.md.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')")
+        .message("snapshots.eraseAfter must use the units ms, s, m or h, and be at least 1m, for example 720h for 30 days"))]
+    pub erase_after: Option<Duration>,
     /// Deletes the log topic's records behind the oldest kept snapshot of every class. Only for the Kafka
     /// backend, because a Raft log is always purged. Default: false.
     #[serde(default)]
@@ -75,6 +83,7 @@ impl Default for Snapshots {
             max_replay: None,
             keep,
             retain: None,
+            erase_after: None,
             trim_log: false,
             s3: None,
             azure: None,

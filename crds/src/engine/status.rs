@@ -123,6 +123,9 @@ pub struct SnapshotStatus {
     /// When the snapshot was taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
+    /// With `spec.snapshots.eraseAfter`: nothing that was deleted before this time is still stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub erased_before: Option<Time>,
 }
 
 /// A position in a specific log epoch.

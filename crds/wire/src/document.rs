@@ -16,6 +16,7 @@ pub mod batch;
 pub mod capture;
 pub mod egress;
 pub mod enrich;
+pub mod erasure;
 pub mod features;
 pub mod group;
 pub mod import;
@@ -146,6 +147,9 @@ pub struct Document {
     /// For how many milliseconds every moment stays restorable.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub retain_ms: Option<u64>,
+    /// Within how many milliseconds deleted data must leave the engine's storage.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub erase_after_ms: Option<u64>,
     /// The total delivery time in milliseconds after which a snapshot is due.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub max_replay_ms: Option<u64>,

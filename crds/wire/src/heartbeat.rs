@@ -396,6 +396,8 @@ pub mod reason {
     pub const SNAPSHOT_DAMAGED: &str = "SnapshotDamaged";
     /// The bucket has moved a snapshot's file to an archive storage class.
     pub const SNAPSHOT_ARCHIVED: &str = "SnapshotArchived";
+    /// Deleted data may have been kept for longer than `snapshots.eraseAfter`.
+    pub const ERASURE_OVERDUE: &str = "ErasureOverdue";
     /// A snapshot failed its check when it was restored.
     pub const SNAPSHOT_REJECTED: &str = "SnapshotRejected";
     /// New agents still depend on the snapshots in a previous bucket.

@@ -84,6 +84,8 @@ pub enum LogCapability {
     AcknowledgedReads,
     /// A note can cancel a command, which cuts its calls to models and refuses its later calls.
     Cancellations,
+    /// A note can begin an erasure, which expires the stored responses before it.
+    Erasures,
 }
 
 impl LogCapability {
@@ -112,6 +114,7 @@ impl LogCapability {
             | Self::CodeHashes
             | Self::AcknowledgedReads
             | Self::Cancellations
+            | Self::Erasures
             | Self::DedicatedVoters => 23,
         }
     }

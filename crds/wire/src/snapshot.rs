@@ -66,6 +66,9 @@ pub struct SnapshotReport {
     /// fallback for the newest snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trim_before: Option<Position>,
+    /// Nothing that was deleted before this time is still stored, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erased_before: Option<i64>,
 }
 
 /// The copy of a group's log in S3.

@@ -11,6 +11,7 @@ mod cancel;
 #[cfg(not(decree_quickstart))]
 mod cluster;
 mod completion;
+mod erase;
 mod events;
 mod explain;
 #[cfg(not(decree_quickstart))]
@@ -67,6 +68,7 @@ enum Command {
     Log(Box<log::Options>),
     Explain(Box<explain::Options>),
     Cancel(Box<cancel::Options>),
+    Erase(Box<erase::Options>),
     Events(Box<events::Options>),
     Resync(Box<resync::Options>),
     Ui(ui::Options),
@@ -120,6 +122,9 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Ui(options) => block_on(ui::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Cancel(options) => {
             block_on(cancel::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Erase(options) => {
+            block_on(erase::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }
         Command::Events(options) => {
             block_on(events::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)

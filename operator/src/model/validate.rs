@@ -100,7 +100,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         max_unavailable: usize::try_from(spec.failure_detection.restart.max_unavailable).unwrap_or(1).max(1),
         features: features::features(object, &mut errors),
         totals: features::totals(spec, &mut errors),
-        trim_log: spec.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log),
+        trim_log: snapshots::trims_log(spec),
         max_lag: snapshots::max_lag(spec, &mut errors),
     };
     for error in super::removed_spellings::errors(object) {

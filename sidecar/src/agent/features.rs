@@ -229,6 +229,7 @@ impl Features {
             previous: credentials.previous_buckets.clone(),
             max_replay: document.max_replay_ms.map(Duration::from_millis),
             retention: document.retain_ms.map(Retention::from_millis),
+            erasure: document.erasure_policy(),
             first_position: credentials.import.first_position.unwrap_or_default(),
             pinning: pinning(document, &class),
         }));

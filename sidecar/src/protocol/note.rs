@@ -6,12 +6,13 @@
 //! Notes have twelve versions. Version 2 adds `aborted`, 3 handovers, 4 `keyedCall` and early corrections, 5 `ballot`, 6
 //! origins and resyncs, 7 `comparison` and verified resyncs, 8 `pacing`, 9 `handlerCall`, `handlersEnded`,
 //! `snapshotWanted`, `limiterLost` and a comparison's `check`, 10 `callBatch`, 11 `serves`, and 12 a claim's `basis` and `request`,
-//! a revision's `code`, prepared handovers, `agreement`, `unrecordedCalls`, `readWaits`, `unacknowledged`, `acknowledging`
-//! and `cancel`.
+//! a revision's `code`, prepared handovers, `agreement`, `unrecordedCalls`, `readWaits`, `unacknowledged`, `acknowledging`,
+//! `cancel` and `erase`.
 //! A sidecar ignores a note that it does not know.
 //! None may ignore a `callBatch`, so that is appended only once the log has
 //! [`BatchedCallNotes`](decree_wire::level::LogCapability::BatchedCallNotes). Likewise, a `cancel` needs
-//! [`Cancellations`](decree_wire::level::LogCapability::Cancellations).
+//! [`Cancellations`](decree_wire::level::LogCapability::Cancellations), and an `erase` needs
+//! [`Erasures`](decree_wire::level::LogCapability::Erasures).
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::call_request::lane::Basis;
 use super::call_request::summary::RequestSummary;
+use super::erasure;
 use super::pacing;
 use super::rank::Rank;
 use super::vote::CheckContext;
@@ -76,6 +78,8 @@ pub(crate) enum Content {
     HandlersEnded(EndedHandlers),
     /// Cuts these commands' open calls to models, and refuses the calls that they claim later.
     Cancel(Vec<Position>),
+    /// Concerns every class.
+    Erase(erasure::Request),
     /// A read waits behind an earlier command. See [`super::acknowledgments`] for this note and the next two.
     ReadWaits {},
     /// The agent has proposed these commands, and appends [`Self::Acknowledging`] before it acknowledges one.
@@ -576,6 +580,14 @@ impl Note {
         }
     }
 
+    /// The request, if the entry begins an erasure. It parses no other note.
+    pub(crate) fn erasure(body: &Body) -> Option<erasure::Request> {
+        match Self::is_of_kind(body, &["erase\""]).then(|| Self::of_any_class(body))??.content {
+            Content::Erase(request) => Some(request),
+            _ => None,
+        }
+    }
+
     fn is_of_kind(body: &Body, kinds: &[&str]) -> bool {
         let Body::Control(Control::Barrier(barrier)) = body else { return false };
         // The kind follows the class, whose name has no comma.
@@ -669,6 +681,10 @@ mod tests {
             ),
             (Content::UnrecordedCalls(vec![Position(4)]), r#""unrecordedCalls":[4]"#),
             (Content::Cancel(vec![Position(4)]), r#""cancel":[4]"#),
+            (
+                Content::Erase(erasure::Request { before: Position(4), time: 5, interval_ms: Some(6) }),
+                r#""erase":{"before":4,"time":5,"intervalMs":6}"#,
+            ),
             (Content::Behind {}, r#""behind":{}"#),
             (Content::SnapshotWanted {}, r#""snapshotWanted":{}"#),
             (

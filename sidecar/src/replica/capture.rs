@@ -253,7 +253,8 @@ impl<'a> Round<'a> {
         let had_changed = context.state.status.read().findings.has_altered_state;
         let is_chosen = context.admission.is_chosen();
         let Current { checkpoint, settings, totals, schedules, subscriptions } = self.current;
-        let Checkpoint { log_time, chain, floor, call_entries, swept, kept, .. } = checkpoint.clone();
+        let Checkpoint { log_time, chain, floor, call_entries, swept, kept, erasure, .. } =
+            checkpoint.clone();
         let settings = settings.log.clone();
         let totals = (**totals).clone();
         let schedules = (**schedules).clone();
@@ -278,6 +279,7 @@ impl<'a> Round<'a> {
                 subscriptions: subscriptions.clone(),
                 state_hash: None,
                 pacing: self.checks.pacing.agreed,
+                erasure,
             },
             journal: context.state.journal.freeze(),
             swept,

@@ -154,6 +154,7 @@ impl Checkpointer {
             call_entries,
             swept: floor,
             kept: values.kept,
+            erasure: values.erasure,
             instance: self.state.recorded().life,
             rebuilding: self.replay_target.is_some(),
             ..Checkpoint::new(lineage.incarnation.clone())

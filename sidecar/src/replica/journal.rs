@@ -86,6 +86,7 @@ const SUBSCRIPTIONS: &str = "subscriptions";
 /// The large part of the subscriptions, which rarely changes.
 const REFUSED_EVENTS: &str = "refused-events";
 const REVISIONS: &str = "revisions";
+const ERASURE: &str = "erasure";
 /// The instance that is receiving a snapshot.
 const RESTORING: &str = "restoring";
 
@@ -205,6 +206,7 @@ impl Journal {
                 DISPUTE,
                 DOUBTS,
                 PACING,
+                ERASURE,
             ] {
                 batch.remove(row);
             }

@@ -13,6 +13,7 @@ use crate::app::instance::{self, verdict};
 use crate::app::{Omitted, Outcome};
 use crate::log::EntryFingerprint;
 use crate::protocol::call_entries::CallEntries;
+use crate::protocol::erasure::Erasure;
 use crate::util::buffer::BufferedBytes;
 
 /// The replica's checkpoint. Written atomically with each entry's other changes.
@@ -43,6 +44,9 @@ pub(crate) struct Checkpoint {
     /// Stored after the other fields, and only if there are any. That needs protocol level 23.
     #[serde(skip)]
     pub(crate) call_entries: CallEntries,
+    /// Stored in its own row.
+    #[serde(skip)]
+    pub(crate) erasure: Option<Erasure>,
 }
 
 /// The format version in a checkpoint's first byte.
@@ -458,6 +462,7 @@ mod tests {
     fn the_checkpoint_and_the_intent_keep_their_released_encoding() {
         let instance = instance::InstanceId { boot: "b".into(), listeners: [7, 300].into() };
         let checkpoint = Checkpoint {
+            erasure: None,
             incarnation: Incarnation("i".into()),
             last: Some(LastEntry {
                 position: Position(9),

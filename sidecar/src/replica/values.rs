@@ -15,6 +15,7 @@ use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
 use crate::log::StoredEntry;
 use crate::protocol::call_entries::CallEntries;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::pacing::Pacing;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::snapshot::error::Error;
@@ -43,6 +44,9 @@ pub(crate) struct Values {
     /// Empty below protocol level 21.
     #[serde(default, skip_serializing_if = "Pacing::is_empty")]
     pub(super) pacing: Pacing,
+    /// Absent below protocol level 23.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) erasure: Option<Erasure>,
 }
 
 impl Values {
@@ -61,6 +65,7 @@ impl Values {
             subscriptions: Ledger::default(),
             state_hash: None,
             pacing: Pacing::default(),
+            erasure: None,
         }
     }
 

@@ -19,6 +19,7 @@ mod commands;
 mod crdts;
 mod decisions;
 mod drain;
+mod erase;
 mod guard;
 mod inspect;
 mod retained;
@@ -59,6 +60,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/subscriptions/{name}/{action}", post(subscriptions::request))
         .route("/v1/barrier", post(barrier::wait))
         .route("/v1/snapshots", post(snapshots::request))
+        .route("/v1/erase", post(erase::request))
         .route("/v1/export", post(backup::export))
         .route("/v1/import", put(backup::import))
         .route("/v1/counters/{name}", get(crdts::get_counter).post(crdts::increment))
@@ -80,8 +82,8 @@ fn routes() -> Router<ApiState> {
         .fallback(|| async {
             Problem::not_found(
                 "available endpoints: /v1/commands, /v1/commands/{id}, /v1/cancel, /v1/decisions, /v1/barrier, \
-                 /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/export, /v1/import, \
-                 /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, \
+                 /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/erase, /v1/export, \
+                 /v1/import, /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, \
                  /v1/inspect/history, /v1/subscriptions/{name}, /v1/status",
             )
         })

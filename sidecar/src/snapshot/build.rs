@@ -73,6 +73,7 @@ impl Base {
         }
         let is_copied = !matches!(capture.state, CapturedState::Commands(_));
         let oldest = catalog.oldest_base(&capture.id.class, keep)?;
+        let erased = capture.export.erasure().filter(|_| is_copied).map(|erasure| erasure.position);
         let usable = catalog.of(&capture.id.class).filter(|manifest| {
             let has_commands = matches!(manifest.state, AppState::Commands { .. })
                 && manifest.id.position >= oldest
@@ -80,6 +81,7 @@ impl Base {
             manifest.respects(&capture.skips, &catalog.unaffected, &catalog.lineage)
                 && (has_commands || is_copied)
                 && manifest.events.pending.is_none()
+                && Some(manifest.id.position) >= erased
         });
         let newest = catalog.of(&capture.id.class).next_back()?;
         let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));
@@ -117,6 +119,7 @@ pub(super) async fn build(
             skips: capture.skips.clone(),
             revisions: capture.revisions.clone(),
             events,
+            erasure: export.erasure(),
             values,
             outcomes,
             window,

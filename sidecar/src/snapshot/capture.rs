@@ -15,6 +15,7 @@ use super::kept::Frozen;
 use super::manifest::{AppState, LoggedEvents, SnapshotId};
 use super::part::PartWriter;
 use super::staging::Staging;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::vote::Vote;
 
@@ -83,6 +84,11 @@ pub(crate) trait Export: Send + Sync + fmt::Debug {
     /// Stores the first snapshot of each added class that has none. This snapshot may replace what those derive from.
     fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// The last erasure up to the snapshot's position.
+    fn erasure(&self) -> Option<Erasure> {
+        None
     }
 
     /// The start of the deduplication window.

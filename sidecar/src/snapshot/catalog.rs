@@ -24,6 +24,8 @@ use super::manifest::{
 use super::store::{Listing, Store};
 use super::timeline::Timeline;
 
+mod erasure;
+
 /// The number of small requests that run at once in a bucket.
 pub(super) const CONCURRENT_REQUESTS: usize = 16;
 

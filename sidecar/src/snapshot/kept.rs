@@ -249,6 +249,14 @@ impl KeptCopy {
         Ok(pins)
     }
 
+    /// Deletes the copy, unless it is in use. Returns whether it is gone. It blocks.
+    pub(super) fn clear(&self) -> bool {
+        let Ok(mut mirror) = self.mirror.try_lock() else { return false };
+        *mirror = None;
+        self.delete();
+        !self.root.exists()
+    }
+
     /// The caller must hold the lock.
     fn delete(&self) {
         self.status.is_warm.store(false, Ordering::Relaxed);
@@ -275,9 +283,6 @@ impl Cache for KeptCopy {
     }
 
     fn evict(&self) {
-        if let Ok(mut mirror) = self.mirror.try_lock() {
-            *mirror = None;
-            self.delete();
-        }
+        self.clear();
     }
 }

@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 use super::checked_json;
 use super::error::Error;
 use super::part::Part;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::util::ambient::random_id;
@@ -60,6 +61,9 @@ pub(crate) struct Manifest {
     pub(crate) revisions: Option<Box<StoredRevisions>>,
     #[serde(default, skip_serializing_if = "LoggedEvents::is_empty")]
     pub(crate) events: LoggedEvents,
+    /// The last erasure up to its position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erasure: Option<Erasure>,
 }
 
 /// Where the log has subscriptions' events that a replica cannot produce again from the snapshot.
@@ -193,6 +197,12 @@ impl Manifest {
     /// The snapshot replaces the entries before this position.
     pub(crate) fn needed_from(&self) -> Position {
         self.events.unsent_from.unwrap_or(self.id.position)
+    }
+
+    /// Its last erasure, if it needs nothing from before that. Stored commands and unsent events would.
+    pub(crate) fn completed_erasure(&self) -> Option<Erasure> {
+        let has_state = !matches!(self.state, AppState::Commands { .. });
+        self.erasure.filter(|erasure| has_state && self.needed_from() >= erasure.position)
     }
 
     /// The first entry that an agent reads after it has restored the snapshot.
@@ -355,6 +365,7 @@ pub(crate) mod tests {
         let part = |kind| Part { name: id.part_name(kind), bytes: 1, sha256: String::new() };
         Manifest {
             revisions: None,
+            erasure: None,
             events: LoggedEvents::default(),
             time: 0,
             agent: "a".into(),
@@ -365,6 +376,19 @@ pub(crate) mod tests {
             state: AppState::Commands { segments: Vec::new() },
             id,
         }
+    }
+
+    /// A snapshot of the state, after the erasure at position `note`.
+    pub(crate) fn erased(class: &str, position: u64, note: u64, is_forced: bool) -> Manifest {
+        let plain = manifest(class, position);
+        let erasure = Erasure {
+            position: Position(note),
+            before: Position(note),
+            time: 0,
+            forced: is_forced.then_some(Position(note)),
+        };
+        let state = AppState::Http { part: plain.values.clone(), content_type: None, length: 1 };
+        Manifest { erasure: Some(erasure), state, ..plain }
     }
 
     #[test]

@@ -12,6 +12,9 @@
 //! Besides the newest `keep` snapshots, a class keeps the anchor, which is at least one period older than its newest,
 //! and about 24 snapshots spread over the period. It also keeps the origins that the positions in that period need.
 //! Until a snapshot is old enough to be the anchor, the log's start is kept too.
+//!
+//! The first snapshot after an erasure is kept as well, so that everything before it can go one period later. An erasure
+//! that an administrator has asked for ends the period early.
 
 use std::collections::BTreeSet;
 
@@ -49,18 +52,29 @@ impl Retention {
     /// Selects the anchor, or else the oldest, the first of each later slot, and the origins that the positions after the
     /// anchor need. `trusted` are those of the timeline's snapshots that may replace the log, oldest first.
     pub(crate) fn select(self, trusted: &[&Manifest], timeline: &Timeline<'_>, now: i64) -> Vec<Position> {
+        let forced = forced_erasure(trusted);
+        let trusted = &trusted[trusted.partition_point(|manifest| manifest.id.position < forced)..];
         let width = (self.period_ms / SLOTS).max(1);
         let anchor = self.anchor(trusted, now);
         // Each origin names the one before it, so pruning the snapshots between them loses none.
         let origins = timeline.origins_after(anchor.map(|index| trusted[index].id.position));
         let mut selected: BTreeSet<Position> = origins.iter().map(|origin| origin.position).collect();
         let mut slots = BTreeSet::new();
-        for manifest in &trusted[anchor.unwrap_or(0)..] {
+        let kept = &trusted[anchor.unwrap_or(0)..];
+        for manifest in kept {
             if slots.insert(manifest.time.div_euclid(width)) {
                 selected.insert(manifest.id.position);
             }
         }
-        selected.into_iter().collect()
+        selected.extend(firsts_after_erasures(kept).map(|manifest| manifest.id.position));
+        selected.range(forced..).copied().collect()
+    }
+
+    /// Whether a new snapshot would end the retention of what precedes an erasure. An idle class takes no other.
+    pub(super) fn awaits_snapshot(self, trusted: &[&Manifest], now: i64) -> bool {
+        let Some(newest) = trusted.last() else { return false };
+        let mut ends = firsts_after_erasures(trusted).map(|first| first.time.saturating_add(self.period_ms));
+        ends.any(|end| newest.time < end && end <= now)
     }
 
     /// The position from which the log is needed: that of the oldest snapshot, or 0 while a class has none that is old
@@ -69,17 +83,37 @@ impl Retention {
         let of_class = |class: &String| {
             let manifests: Vec<&Manifest> =
                 trusted.iter().copied().filter(|manifest| manifest.id.class == *class).collect();
-            self.anchor(&manifests, now).map_or(Position(0), |_| manifests[0].needed_from())
+            let is_forced = manifests.first().is_some_and(|oldest| forced_before(oldest).is_some());
+            if is_forced || self.anchor(&manifests, now).is_some() {
+                manifests[0].needed_from()
+            } else {
+                Position(0)
+            }
         };
         classes.iter().map(of_class).min().unwrap_or_default()
     }
+}
+
+fn forced_before(manifest: &Manifest) -> Option<Position> {
+    manifest.completed_erasure()?.forced
+}
+
+/// The last erasure that overrides retention and that the newest two snapshots follow, or 0.
+fn forced_erasure(trusted: &[&Manifest]) -> Position {
+    let [.., second, newest] = trusted else { return Position(0) };
+    forced_before(second).min(forced_before(newest)).unwrap_or_default()
+}
+
+fn firsts_after_erasures<'a>(snapshots: &[&'a Manifest]) -> impl Iterator<Item = &'a Manifest> {
+    let runs = snapshots.chunk_by(|earlier, later| earlier.completed_erasure() == later.completed_erasure());
+    runs.map(|run| run[0]).filter(|first| first.completed_erasure().is_some())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::protocol::revisions::{Format, Revisions, StoredRevisions};
-    use crate::snapshot::manifest::tests::{lineage, manifest};
+    use crate::snapshot::manifest::tests::{erased, lineage, manifest};
 
     const HOUR: i64 = 3_600_000;
 
@@ -117,6 +151,28 @@ mod tests {
             }
             assert!(true_time(&kept[0]) >= 200 * INTERVAL - 7 * HOUR, "{offset}");
         }
+    }
+
+    #[test]
+    fn what_precedes_an_erasure_is_kept_for_one_period_unless_an_administrator_has_asked() {
+        let retention = Retention::from_millis(HOUR.unsigned_abs());
+        let after = |position, time, forced| Manifest { time, ..erased("a", position, 15, forced) };
+        let positions = |kept: &[Manifest]| select(retention, kept).iter().map(|at| at.0).collect::<Vec<_>>();
+        let bound =
+            |kept: &[Manifest]| retention.bound(&["a".into()], &kept.iter().collect::<Vec<_>>(), i64::MAX).0;
+
+        let mut kept = vec![taken("a", 10, 0), after(20, 1, false), after(30, 2, false)];
+        assert_eq!((positions(&kept), bound(&kept[1..])), (vec![10, 20], 0));
+        let is_due =
+            |kept: &[Manifest], now| retention.awaits_snapshot(&kept.iter().collect::<Vec<_>>(), now);
+        assert_eq!([HOUR, HOUR + 1].map(|now| is_due(&kept, now)), [false, true]);
+        kept.push(after(40, HOUR + 1, false));
+        assert_eq!((positions(&kept), bound(&kept[1..])), (vec![20, 40], 20));
+        assert!(!is_due(&kept, 9 * HOUR));
+
+        let kept = [taken("a", 10, 0), after(20, 1, true), after(30, 2, true)];
+        assert_eq!(positions(&kept[..2]), [10, 20], "one snapshot is not enough");
+        assert_eq!((positions(&kept), bound(&kept[1..])), (vec![20], 20));
     }
 
     #[test]

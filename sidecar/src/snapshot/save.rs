@@ -81,7 +81,7 @@ impl Snapshots {
     /// The part of [`Self::run`] for a dedicated voter, which stores snapshots but takes none. Runs until dropped.
     pub(crate) async fn keep_copies(&self) {
         self.enabled().await;
-        tokio::join!(Box::pin(self.keep_catalog()), Box::pin(self.maintain()));
+        tokio::join!(Box::pin(self.keep_catalog()), Box::pin(self.maintain()), Box::pin(self.erase(|| None)));
     }
 
     async fn keep_catalog(&self) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use decree_kafka::Tls;
+use decree_wire::document::erasure::Policy;
 use decree_wire::document::snapshots::{AccessKey, S3, Snapshots, Source};
 use decree_wire::position::{EngineName, Position};
 
@@ -42,6 +43,7 @@ pub(crate) struct Settings {
     /// The total delivery time after which a snapshot is due.
     pub(crate) max_replay: Option<Duration>,
     pub(crate) retention: Option<Retention>,
+    pub(crate) erasure: Option<Policy>,
     /// Where the engine's own log starts. Anything before it was imported.
     pub(crate) first_position: Position,
     pub(crate) pinning: Option<Pinning>,

@@ -84,6 +84,7 @@ impl Snapshots {
                 state: AppState::Commands { segments: Vec::new() },
                 revisions,
                 events,
+                erasure: None,
             };
             Ok(rename(manifest, &staging)?)
         })

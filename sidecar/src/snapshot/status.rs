@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
+use super::erasure::progress::ErasureStatus;
 use super::manifest::SnapshotId;
 use super::{Snapshots, catalog};
 use crate::util::now_ms;
@@ -42,6 +43,8 @@ pub(crate) struct SnapshotStatus {
     /// How long commands waited for the copy of the newest snapshot, if this agent took it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pause_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erasure: Option<ErasureStatus>,
 }
 
 impl Snapshots {
@@ -83,6 +86,7 @@ impl Snapshots {
             bytes: newest.bytes(),
             time: newest.time,
             trim_before,
+            erased_before: self.0.erasure.borrow().status().erased_before,
         })
     }
 
@@ -118,12 +122,19 @@ impl Snapshots {
             volume_bytes: *self.0.volume_bytes.lock(),
             save_ms: self.0.save_time.lock().map(|time| time.as_millis() as u64),
             pause_ms: pause.map(|(_, pause)| pause.as_millis() as u64),
+            erasure: active.settings.erasure.is_some().then(|| self.0.erasure.borrow().status()),
         })
     }
 
     /// Current problems. None of them affects readiness.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
         let mut messages = self.0.troubles.lock().clone();
+        if let Some(active) = self.active()
+            && let Some(policy) = &active.settings.erasure
+            && let Some(message) = self.0.erasure.borrow().overdue(policy, now_ms())
+        {
+            messages.insert(reason::ERASURE_OVERDUE, message);
+        }
         if let Some(catalog) = self.catalog() {
             if let Some(name) = catalog.damaged().last() {
                 let message = format!(

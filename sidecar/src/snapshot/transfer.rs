@@ -11,7 +11,9 @@ use super::Snapshots;
 use super::catalog::{Catalog, read_manifests};
 use super::error::{Error, blocking};
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
+use super::settings::Settings;
 use super::store::{self, Files, Store};
+use crate::protocol::erasure::position;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::util::ambient;
 
@@ -92,15 +94,45 @@ impl Snapshots {
         Ok(catalog)
     }
 
+    pub(super) fn garbage(&self, settings: &Settings, catalog: &Catalog, class: &str) -> Vec<String> {
+        let retainable = catalog.of(class).filter(|manifest| catalog.is_retainable(manifest));
+        let retained = self.retained(settings, retainable.collect(), &catalog.timeline(class));
+        let keep = catalog.keep(class, settings.configured.keep);
+        // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
+        catalog.garbage(class, keep as usize, &retained, !settings.has_bucket())
+    }
+
+    /// Reads the newest two snapshots back, if the `garbage` has one from before their erasure.
+    async fn may_erase(
+        &self,
+        catalog: &Catalog,
+        class: &str,
+        garbage: &[String],
+        store: &dyn Store,
+    ) -> Result<bool, Error> {
+        let mut trusted = catalog.trusted_of(class).rev();
+        let Some((newest, second)) = trusted.next().zip(trusted.next()) else { return Ok(true) };
+        let mut earlier = catalog.of(class).filter(|old| position(old.erasure) < position(second.erasure));
+        if !earlier.any(|old| garbage.contains(&old.name())) {
+            return Ok(true);
+        }
+        for part in newest.parts().chain(second.parts()) {
+            match store::fetch_or_mark(store, part, &self.staging()?.create()?).await {
+                Err(Error::Missing(_) | Error::Damaged(_) | Error::Archived(_)) => return Ok(false),
+                fetched => fetched?,
+            }
+        }
+        Ok(true)
+    }
+
     /// Deletes the files of a class that its kept snapshots do not need.
     pub(crate) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
         let Some(settings) = self.settings() else { return Ok(()) };
-        let retainable = catalog.of(class).filter(|manifest| catalog.is_retainable(manifest));
-        let retained = self.retained(&settings, retainable.collect(), &catalog.timeline(class));
-        // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
-        let mut garbage =
-            catalog.garbage(class, settings.configured.keep as usize, &retained, !settings.has_bucket());
+        let mut garbage = self.garbage(&settings, catalog, class);
         let store = self.store()?;
+        if !Box::pin(self.may_erase(catalog, class, &garbage, &*store)).await? {
+            return self.refresh().await.map(drop);
+        }
         if !garbage.is_empty() && store.is_remote() {
             let changed = changed_manifests(&*store, catalog, class).await?;
             // The next snapshot prunes instead.

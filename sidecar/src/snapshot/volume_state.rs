@@ -66,7 +66,7 @@ impl Snapshots {
     ) -> Result<AppState, Error> {
         let is_ahead = priority == Priority::Background && self.is_taking_ahead(id.position);
         let reused = common.zip(self.catalog()).and_then(|(common, catalog)| {
-            Some((base::of_baseline(id, &catalog, &common.baseline.blocks)?, common))
+            Some((base::of_baseline(id, &catalog, &common.baseline.blocks, self.last_erasure())?, common))
         });
         let (base, common) = match reused {
             Some((base, Common { baseline, files })) => {
@@ -101,7 +101,10 @@ impl Snapshots {
 
     async fn stage_base(&self, id: &SnapshotId, staging: &Staging) -> Result<Option<Blocks>, Error> {
         let Some((active, catalog)) = self.active().zip(self.catalog()) else { return Ok(None) };
-        let Some(base) = base::choose(id, &catalog, active.settings.configured.keep) else { return Ok(None) };
+        let Some(base) = base::choose(id, &catalog, active.settings.configured.keep, self.last_erasure())
+        else {
+            return Ok(None);
+        };
         match self.stage_part(self.store()?, &base.index, staging).await {
             Err(Error::Missing(_) | Error::Damaged(_) | Error::Archived(_)) => Ok(None),
             staged => staged.map(|()| Some(base)),

@@ -5,6 +5,7 @@ mod callers;
 mod checks;
 mod edits;
 mod enrich;
+mod erasure;
 mod faults;
 mod fixture;
 mod handover;

@@ -1,5 +1,6 @@
-//! The guide to erasing a record: a deleted row stays in an engine's storage, but not in one that adopts its state.
+//! The guide to erasing a record: with `decree erase`, and with a new engine that adopts the state.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -10,7 +11,7 @@ use decree_e2e::fixtures::tutorial::Terminal;
 use super::session::Session;
 use super::state_checks::take_snapshot;
 use super::stores::{add, serve, until_healthy};
-use super::{programs, run};
+use super::{programs, restore_second_agent, run};
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/erase.md");
 const RECORD: &str = "private-diagnosis-of-ann";
@@ -55,6 +56,38 @@ fn a_deleted_record_is_gone_only_from_an_engine_that_adopts_the_state() -> Resul
     until_healthy(&session, 3)?;
     ensure!(session.interrupt()?);
     ensure!(!has_record(new.path(), &[])?, "the new engine has the record");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs Python: cargo verify"]
+fn decree_erase_returns_once_no_file_has_a_deleted_record() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let manifest = directory.path().join("engine.yaml");
+    fs::write(&manifest, guides::block(GUIDE, "yaml")?)?;
+    let application = [&["sqlite", "pragma secure_delete = on"], &APPLICATION[2..]].concat();
+    let flags = ["--agents=2", "-f", &manifest.display().to_string()];
+    let mut session = serve(directory.path(), &flags, "python3", &application)?;
+    let state = directory.path().join("state");
+    for note in [RECORD, "tea", "forget"] {
+        add(&session, note)?;
+        take_snapshot(&session)?;
+    }
+    ensure!(has_record(&state, &[])?, "the engine lacks the record");
+
+    let decree = |arguments: &[&str]| {
+        run(Command::new(programs()?.join("decree")).args(arguments).arg("--state-dir").arg(&state))
+    };
+    let refused = decree(&["erase"]).unwrap_err().to_string();
+    ensure!(refused.contains("Pass --yes"), "{refused}");
+    ensure!(decree(&["erase", "--yes"])?.starts_with("Nothing that was deleted before "));
+    ensure!(!has_record(&state, &[])?, "the engine has the record");
+    ensure!(decree(&["status"])?.contains("Erased before: "));
+
+    restore_second_agent(&session)?;
+    add(&session, "milk")?;
+    until_healthy(&session, 3)?;
+    ensure!(session.interrupt()?);
     Ok(())
 }
 

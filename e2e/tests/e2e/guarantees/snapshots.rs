@@ -2,6 +2,7 @@
 
 mod added_class;
 mod azure;
+mod erasure;
 mod faults;
 mod fixture;
 mod kept_copy;

@@ -15,6 +15,7 @@ mod cancel;
 mod cluster;
 mod dev;
 mod engine;
+mod erasure;
 mod explanation;
 mod export;
 mod history;

@@ -39,7 +39,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// the log's first settings, or if the snapshot of the last handover or resync is lost. The error then says
 /// what to do.
 ///
-/// Further lines cover a leader that is no agent, paced intervals, imports, read-only mode, subscriptions, handovers and resyncs. With
+/// Further lines cover a leader that is no agent, erasure, paced intervals, imports, read-only mode, subscriptions, handovers and resyncs. With
 /// handovers, the column `REVISION` (`rollout` in JSON) marks each agent as `Active`, `Standby`, `Incoming` or
 /// `Retired`.
 ///
@@ -81,6 +81,9 @@ struct Report {
     /// No agent of some class knows that time.
     #[serde(skip)]
     is_restorable_unknown: bool,
+    /// Nothing that was deleted before this time is still stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erased_before: Option<Timestamp>,
     read_only: bool,
     subscriptions: Vec<SubscriptionStatus>,
     /// The engine's conditions that explain why it refuses writes or does not send events.
@@ -142,6 +145,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
 
 fn report(engine: Engine, output: Output) -> Report {
     Report {
+        erased_before: engine.erased_before(0).ok().and_then(|time| Timestamp::from_millisecond(time).ok()),
         health: if output.is_json() { String::new() } else { describe_health(&engine.diagnosis) },
         namespace: engine.name.namespace,
         engine: engine.name.name,
@@ -230,6 +234,9 @@ fn describe(report: &Report) -> String {
         text += &format!("Restorable from: {time}\n");
     } else if agents.iter().any(|agent| agent.position.is_some()) {
         text += "Restorable from: the log's start\n";
+    }
+    if let Some(time) = report.erased_before {
+        text += &format!("Erased before: {time}\n");
     }
     for (class, paced) in &report.paced {
         if let Some(Trouble { message, .. }) = paced.report() {

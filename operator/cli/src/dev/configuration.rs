@@ -248,7 +248,11 @@ impl Configuration {
     pub(super) fn retain_history(&mut self) {
         if let Some(snapshots) = &mut self.document.features.snapshots {
             snapshots.keep = snapshots.keep.max(CHECKED_SNAPSHOTS);
-            self.document.retain_ms = self.document.retain_ms.max(Some(CHECKED_HISTORY.as_millis() as u64));
+            // A longer period could exceed the time limit.
+            if self.document.erase_after_ms.is_none() {
+                self.document.retain_ms =
+                    self.document.retain_ms.max(Some(CHECKED_HISTORY.as_millis() as u64));
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use decree_sidecar::inspect::{
     AddedValue, Answer, Call, Cause, ClassStory, CommandResult, Delivery, Event, Response, Story, ToolCall,
 };
 use decree_wire::position::Position;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use ureq::http::{self, Request};
 
@@ -158,10 +159,43 @@ fn every_operation_responds_as_documented() {
     let mut client = Client { succeeded: client.succeeded, ..Client::new(&session) };
     client.send("importHistory", "/v1/import", &[], &export, 200);
 
+    drop(session);
+    cancel_and_erase(&mut client, header);
+
     // An upstream's response has no schema, and the drain has no body and is only on the socket.
     let ids = operations().map(|(_, operation)| operation["operationId"].as_str().unwrap());
     let expected: BTreeSet<_> = ids.filter(|id| !id.ends_with("Upstream") && *id != "drain").collect();
     assert_eq!(client.succeeded, expected);
+}
+
+/// A stopped application keeps the command unfinished.
+fn cancel_and_erase(client: &mut Client, header: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = format!(
+        "{header}  agents:
+  - class: credit
+    app: {{port: 8000}}
+    apply: {{path: /payments/ann}}
+    snapshot: {{http: {{save: /accounts, load: /accounts}}}}
+  snapshots: {{eraseAfter: 720h}}
+  upstreams: [{{name: model, url: 'http://127.0.0.1:9', record: true}}]
+"
+    );
+    let manifest = write_manifest(directory.path(), &engine);
+    let session = start(directory.path(), &[&manifest, "--agents=1", &example("credit")]);
+    *client = Client { succeeded: std::mem::take(&mut client.succeeded), ..Client::new(&session) };
+    let application = Pid::from_raw(session.agents().unwrap()[0].application_pid.unwrap()).unwrap();
+    kill_process(application, Signal::STOP).unwrap();
+    let headers = [("ce-id", "a"), ("prefer", "respond-async")];
+    let position = client.send("proposeCommand", "/v1/commands", &headers, b"1", 202)["position"].clone();
+    let canceled = client.call("cancelCommand", "/v1/cancel?id=a", 202);
+    kill_process(application, Signal::CONT).unwrap();
+    assert_eq!(canceled["position"], position);
+
+    let begun = client.call("erase", "/v1/erase", 202)["position"].as_u64();
+    wait_for("the erasure", || {
+        Ok(client.call("getStatus", "/v1/status", 200)["snapshots"]["erasure"]["position"].as_u64() >= begun)
+    });
 }
 
 fn propose_and_inspect(client: &mut Client, session: &Session) {

@@ -15,6 +15,9 @@ rows! {
     DataVolumeNearlyFull [Relayed, Warning]
         "The application's `snapshot.volume` has little free space."
         "Expand the volume.";
+    ErasureOverdue [Relayed, SharedCondition, Warning]
+        "Deleted data may still be stored, although `snapshots.eraseAfter` has passed."
+        "Remove the cause that the message names. The erasure then finishes by itself.";
     HeartbeatsUnheard []
         "The operator cannot read heartbeats, so it sees no lag, halts or divergence."
         "Grant it `READ` on the heartbeats topic.";

@@ -73,6 +73,7 @@ pub fn render(object: &DecisionEngine) -> Document {
     document.local_api = local_api::render(&object.spec);
     if let Some(snapshots) = &object.spec.snapshots {
         document.retain_ms = snapshots.retain.map(milliseconds);
+        document.erase_after_ms = snapshots.erase_after.map(milliseconds);
         document.max_replay_ms = snapshots.max_replay.map(milliseconds);
     }
     document

@@ -6,6 +6,7 @@ use decree_crds::DecisionEngine;
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Agent;
 use decree_crds::engine::bucket::Bucket;
+use decree_wire::document::erasure::Policy;
 use decree_wire::document::snapshots::Provider;
 use decree_wire::file_state::exclusion_error;
 use decree_wire::rollout::is_revision;
@@ -36,11 +37,33 @@ pub(super) fn check(object: &DecisionEngine, errors: &mut ValidationErrors) {
             snapshots.retain.is_none_or(|retain| milliseconds(retain) >= 60_000),
             "spec.snapshots.retain must be at least 1m",
         );
+        if let Some(obstacle) = erasure_policy(spec).and_then(|policy| policy.obstacle()) {
+            errors.require(false, format!("spec.{obstacle}"));
+        }
     }
     for agent in &spec.agents {
         check_class(agent, spec.snapshots.is_some(), errors);
         check_rollout(agent, errors);
     }
+}
+
+fn erasure_policy(spec: &DecisionEngineSpec) -> Option<Policy> {
+    let snapshots = spec.snapshots.as_ref()?;
+    let without_state = spec.agents.iter().find(|agent| agent.snapshot.is_none());
+    Some(Policy {
+        after_ms: milliseconds(snapshots.erase_after?),
+        retain_ms: snapshots.retain.map_or(0, milliseconds),
+        keep: snapshots.keep.unsigned_abs(),
+        class_without_state: without_state.map(|agent| agent.class.clone()),
+        is_pulsar: spec.pulsar.is_some(),
+        has_group_topics: spec.consensus_group.is_some() && spec.kafka.is_some(),
+    })
+}
+
+/// Whether the operator deletes records from the log topic.
+pub(super) fn trims_log(spec: &DecisionEngineSpec) -> bool {
+    let Some(snapshots) = &spec.snapshots else { return false };
+    snapshots.trim_log || snapshots.erase_after.is_some() && spec.consensus_group.is_none()
 }
 
 /// Checks what the sidecar configuration can no longer show.
@@ -190,6 +213,26 @@ mod tests {
         }
         assert_eq!(errors_of(RAFT, "", COMPACT), "");
         assert_eq!(errors_of(KAFKA, "snapshots: {trimLog: true, s3: {bucket: b}}", COMPACT), "");
+    }
+
+    #[test]
+    fn a_time_limit_for_erasure_is_refused_where_it_cannot_hold_and_trims_a_topic() {
+        let state = &format!("{APPLY}, snapshot: {{volume: {{name: data}}}}");
+        let limit = |rest: &str| format!("snapshots: {{eraseAfter: 2h, s3: {{bucket: b}}, {rest}}}");
+        let pulsar = "pulsar: {serviceUrl: 'pulsar://a:1', adminUrl: 'http://a:2'}";
+        for (errors, expected) in [
+            (errors_of(RAFT, &limit(""), APPLY), "the snapshots of class a store its commands"),
+            (errors_of(RAFT, &limit("retain: 2h"), state), "longer than snapshots.retain"),
+            (errors_of(RAFT, &limit("keep: 1"), state), "needs two snapshots"),
+            (errors_of(&format!("{RAFT}\n{KAFKA}"), &limit(""), state), "topics of a Raft group"),
+            (errors_of(pulsar, &limit(""), state), "a Pulsar log"),
+        ] {
+            assert!(errors.contains(expected), "{expected} in {errors}");
+        }
+        for backend in [RAFT, KAFKA] {
+            assert_eq!(errors_of(backend, &limit("retain: 1h"), state), "");
+            assert_eq!(trims_log(&spec(backend, &limit(""), state)), backend == KAFKA);
+        }
     }
 
     #[test]

@@ -28,6 +28,7 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
 use crate::snapshot::s3::S3Store;
 
+mod erase;
 pub(crate) mod fallback;
 pub(crate) mod fuzz;
 mod head;
@@ -68,6 +69,8 @@ struct Uploaded {
     /// When the last upload succeeded, and the index after its last entry.
     last: Option<(Instant, u64)>,
     seal: Option<u64>,
+    /// The archive has no entry before this index.
+    erased: u64,
 }
 
 impl Archiver {
@@ -188,6 +191,11 @@ impl Archiver {
                 commit(leadership, codec::encode_seal()).await
             }
             (None, _) => {
+                if let Some(index) = self.erased_index(retain_from).filter(|index| *index > uploaded.erased) {
+                    archive.upload(None).await?;
+                    Box::pin(archive.erase_before(index)).await?;
+                    uploaded.erased = index;
+                }
                 let end = *log.committed().borrow();
                 // A group that cannot seal its log at least uploads all of it.
                 let is_due = |at: Instant| at.elapsed() >= UPLOAD_INTERVAL || closing == Some(true);
@@ -205,6 +213,15 @@ impl Archiver {
                 Ok(())
             }
         }
+    }
+
+    /// The index of the last erasure before which nothing needs the log, if this member has purged that far.
+    fn erased_index(&self, retain_from: Option<Position>) -> Option<u64> {
+        let settings = self.snapshots.settings().filter(|settings| settings.erasure.is_some())?;
+        let position = self.snapshots.catalog()?.erasure(&settings.classes)?.position;
+        let index = self.log.node.index(position);
+        (retain_from.is_none_or(|from| from >= position) && self.log.node.store.first() >= index)
+            .then_some(index)
     }
 
     /// The position from which the retention period needs the log. That is all of it until the snapshots are listed.

@@ -35,6 +35,7 @@ use crate::snapshot::manifest::{Lineage, Manifest};
 use crate::snapshot::settings::Settings;
 use crate::snapshot::timeline::Timeline;
 
+mod erasure;
 pub(crate) mod peers;
 
 use peers::{Inventory, Peer};
@@ -318,7 +319,7 @@ impl Compaction {
         let has_own = manifests.iter().any(|manifest| manifest.id.class == settings.class);
         for (turn, manifest) in copy_order(manifests, &settings.class, is_trusted).into_iter().enumerate() {
             let copies = copies.entry(&manifest.id.class).or_default();
-            if *copies >= settings.configured.keep
+            if *copies >= catalog.keep(&manifest.id.class, settings.configured.keep)
                 && !retained.contains(&(&manifest.id.class, manifest.id.position))
             {
                 continue;

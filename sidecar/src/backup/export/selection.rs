@@ -324,6 +324,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             !commands.is_empty()
         }
         Content::Behind {}
+        | Content::Erase(_)
         | Content::ReadWaits {}
         | Content::Unacknowledged(_)
         | Content::Acknowledging(_)

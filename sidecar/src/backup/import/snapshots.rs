@@ -95,6 +95,7 @@ fn adapt_all(
         let state = if is_seeded { state.take() } else { None };
         let manifest = Manifest {
             revisions: None,
+            erasure: None,
             events: LoggedEvents::default(),
             id: id(class.clone(), Position(0)),
             time: header.created,

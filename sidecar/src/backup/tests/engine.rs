@@ -146,6 +146,7 @@ impl Engine {
         let revision = "v1".into();
         let manifest = Manifest {
             time: BEFORE_STORED + 1,
+            erasure: None,
             agent: "pod".into(),
             skips: Default::default(),
             values: values.finish().unwrap(),

@@ -208,6 +208,15 @@ impl Record {
         })
     }
 
+    /// The command that has caused its first event, if it holds any.
+    pub(crate) fn first_cause(&self) -> Option<Position> {
+        match &self.step {
+            Step::Append(append) => append.events.first().map(|event| event.at.cause),
+            Step::Control(ControlStep::Copy { event, .. }) => event.as_ref().map(|event| event.at.cause),
+            Step::Sent(_) | Step::Control(_) => None,
+        }
+    }
+
     pub(crate) fn read(body: &Body) -> Option<Self> {
         match body {
             Body::Command(command) if command.is_subscription_record() => {

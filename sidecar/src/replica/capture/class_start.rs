@@ -118,6 +118,7 @@ pub(crate) async fn derive(
 
 fn empty_at(last: LastEntry, state: &LogState) -> Values {
     Values {
+        erasure: None,
         last,
         log_time: state.log_time,
         chain: Chain::default(),

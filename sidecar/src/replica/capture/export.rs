@@ -19,6 +19,7 @@ use crate::app::Delivery;
 use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
 use crate::protocol::calls::span::CallSpan;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::note::StreamStop;
 use crate::replica::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
 use crate::replica::core::restore::original_response;
@@ -113,6 +114,10 @@ impl Export for ReplicaExport {
             }
             Ok(())
         })
+    }
+
+    fn erasure(&self) -> Option<Erasure> {
+        self.values.erasure
     }
 
     fn floor(&self) -> Position {

@@ -25,8 +25,10 @@ use crate::app::Delivery;
 use crate::log::{EntryFingerprint, StoredEntry};
 use crate::protocol::call_entries::CallEntries;
 use crate::protocol::calls::Recording;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::note::Note;
 use crate::protocol::subscriptions::ledger::Ledger;
+use crate::protocol::subscriptions::record::Record;
 use crate::replica::schema::{ApplyResult, LastEntry};
 use crate::snapshot::manifest::Lineage;
 
@@ -153,6 +155,8 @@ pub(crate) struct Decided {
     pub(crate) schedules: Option<Arc<ActiveSchedules>>,
     /// The same for the subscriptions.
     pub(crate) subscriptions: Option<Ledger>,
+    /// The command that has caused the entry's first event, if it holds any.
+    event_cause: Option<Position>,
     /// The length of what [`Self::remove_call_data`] has taken from the entry.
     pub(crate) removed_bytes: usize,
 }
@@ -243,6 +247,14 @@ impl Decided {
     pub(crate) fn window_row(&self) -> Option<(IdentityKey, Fingerprint)> {
         let (_, key, fingerprint) = self.input.identity.as_ref()?;
         self.is_delivered().then_some((*key, *fingerprint))
+    }
+
+    /// The erasure that follows `last`, if the entry begins or extends one.
+    pub(crate) fn erasure(&self, last: Option<Erasure>) -> Option<Erasure> {
+        match self.event_cause {
+            Some(cause) => last?.extend(cause, self.position()),
+            None => Note::erasure(self.body())?.begin(last, self.position(), self.log_time),
+        }
     }
 
     /// The settings in effect after the entry.
@@ -355,6 +367,7 @@ impl Decider {
         let is_addressed = self.take_address(&mut input.entry.body);
         let earlier_schedules = Arc::clone(&self.state.schedules);
         let action = self.fire_schedule(&mut input).unwrap_or(action);
+        let event_cause = Record::read(&input.entry.body).and_then(|record| record.first_cause());
         let (action, subscriptions) = self.follow_subscriptions(action, &mut input);
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
         let action = match (&input.entry.body, &settings.class.extensions.receive) {
@@ -411,6 +424,7 @@ impl Decider {
             new_settings,
             totals,
             subscriptions,
+            event_cause,
             removed_bytes: 0,
             schedules: (self.state.schedules != earlier_schedules).then(|| Arc::clone(&self.state.schedules)),
         }

@@ -14,9 +14,9 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
-    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DIFFERENCES, DISPUTE, DOUBTS, ENDED, Error, Journal,
-    MISMATCH, PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS,
-    SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
+    ATTEMPTS, CHECKPOINT, CONTRADICTIONS, DAMAGED, DIFFERENCES, DISPUTE, DOUBTS, ENDED, ERASURE, Error,
+    Journal, MISMATCH, PACING, REBOOTED, REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES,
+    SETTINGS, SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::protocol::pacing::Pacing;
@@ -116,6 +116,8 @@ impl Journal {
         let checkpoint = journal.store.get(CHECKPOINT)?;
         let decode = |bytes: &[u8]| Checkpoint::decode(bytes).ok_or_else(|| Error::corrupt(CHECKPOINT));
         let checkpoint = checkpoint.as_deref().map(decode).transpose()?;
+        let erasure = journal.row(ERASURE)?;
+        let checkpoint = checkpoint.map(|checkpoint| Checkpoint { erasure, ..checkpoint });
         let ended = checkpoint
             .as_ref()
             .map_or(0, |checkpoint| checkpoint.ended)

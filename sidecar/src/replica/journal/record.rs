@@ -6,8 +6,8 @@ use decree_wire::settings::Dedup;
 use super::store::Batch;
 use super::window::WindowRow;
 use super::{
-    ATTEMPTS, DISPUTE, DOUBTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint,
-    put_subscriptions,
+    ATTEMPTS, DISPUTE, DOUBTS, ERASURE, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put,
+    put_checkpoint, put_subscriptions,
 };
 use crate::replica::core::applied::Applied;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags, DigestMismatch, Retained};
@@ -58,7 +58,8 @@ impl Journal {
             kept.count += u64::from(result.is_some());
             kept.bytes += result.as_ref().map_or(0, |(head, body)| (head.len() + body.len()) as u64);
             let expires_results = exceeds(kept, bounds, slack(bounds.outcomes));
-            if count > 0 && (expires_results || batch.is_full()) {
+            let erasure = entry.erasure(checkpoint.erasure);
+            if count > 0 && (expires_results || erasure.is_some() || batch.is_full()) {
                 break;
             }
             count += 1;
@@ -69,6 +70,13 @@ impl Journal {
                 batch.insert_parts(entry.position(), head, body);
             }
             put_log_state(&mut batch, applied, update)?;
+            if let Some(erasure) = erasure {
+                put(&mut batch, ERASURE, &erasure)?;
+                if checkpoint.erasure.replace(erasure).is_none_or(|last| !erasure.is_extension_of(last)) {
+                    self.erase_results(&mut batch, &mut checkpoint.kept, erasure.before);
+                    break;
+                }
+            }
             if expires_results {
                 self.expire_results(&mut batch, &mut checkpoint.kept, entry.position(), bounds);
                 break;
@@ -103,6 +111,22 @@ impl Journal {
         self.identities.lock().forget_before(checkpoint.floor);
         self.window.expire_before(checkpoint.swept)?;
         Ok(count)
+    }
+
+    /// Deletes the results before `end`, and their bytes in the file.
+    fn erase_results(&self, batch: &mut Batch, kept: &mut Retained, end: Position) {
+        let rows = self.store.rows.read();
+        for (position, location) in rows.results(Position(0)..=end).filter(|(position, _)| *position < end) {
+            if position >= kept.from {
+                kept.count = kept.count.saturating_sub(1);
+                kept.bytes = kept.bytes.saturating_sub(location.length.into());
+            }
+            if !ApplyResult::is_permanent(location.first_byte) {
+                batch.remove(position);
+            }
+        }
+        kept.from = kept.from.max(end);
+        batch.erase_garbage();
     }
 
     /// Deletes the oldest results before `newest` until the rest is within `bounds`.

@@ -34,6 +34,8 @@ pub(super) const MIN_GARBAGE_BYTES: u64 = 8 << 20;
 /// The size at which a bulk write starts a new batch.
 const FULL_BATCH_BYTES: usize = 256 << 10;
 const READ_BYTES: usize = 64 << 10;
+/// While this row exists, the garbage has erased data. A compaction leaves it out.
+const MUST_COMPACT: &str = "must-compact";
 
 /// The position of a result, that of its marker, or the name of a state row. They sort in that order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +108,11 @@ impl Batch {
 
     pub(super) fn remove(&mut self, key: impl Into<Key>) {
         self.insert(key, &[]);
+    }
+
+    /// Has the commit remove all garbage from the file. After a crash, the next open does.
+    pub(super) fn erase_garbage(&mut self) {
+        self.insert(MUST_COMPACT, b"1");
     }
 
     /// Whether there are enough changes for one step of a bulk write.
@@ -284,7 +291,11 @@ impl Rows {
     }
 
     fn needs_compaction(&self) -> bool {
-        self.end - self.live_bytes > MIN_GARBAGE_BYTES.max(self.live_bytes / 2)
+        self.end - self.live_bytes > MIN_GARBAGE_BYTES.max(self.live_bytes / 2) || self.has_erased_garbage()
+    }
+
+    fn has_erased_garbage(&self) -> bool {
+        self.index.contains_key(&MUST_COMPACT.into())
     }
 
     /// Writes the live rows to a new file.
@@ -296,7 +307,7 @@ impl Rows {
         // Results lie in the file in about the order of their keys, so most reads hit the buffer.
         let mut reader = BufReader::with_capacity(READ_BYTES, &*self.file);
         let mut offset = reader.stream_position()?;
-        for (key, location) in &self.index {
+        for (key, location) in self.index.iter().filter(|(key, _)| **key != MUST_COMPACT.into()) {
             reader.seek_relative(location.offset.cast_signed() - offset.cast_signed())?;
             let value = batch.insert_zeros(*key, location.length as usize);
             reader.read_exact(value)?;
@@ -328,7 +339,12 @@ impl Store {
     pub(super) fn open(folder: &Path) -> Result<Self, Error> {
         let path = folder.join(NAME);
         let rows = Rows::load(&path).map_err(Error::reading("open"))?;
-        Ok(Self { path, rows: RwLock::new(rows), writer: Mutex::default() })
+        let must_compact = rows.has_erased_garbage();
+        let store = Self { path, rows: RwLock::new(rows), writer: Mutex::default() };
+        if must_compact {
+            store.compact().map_err(Error::during("open"))?;
+        }
+        Ok(store)
     }
 
     pub(super) fn get(&self, key: impl Into<Key>) -> Result<Option<BufferedBytes>, Error> {
@@ -406,6 +422,27 @@ mod tests {
         assert!(rows.get("last").unwrap_err().is_damage());
         assert!(store.rows.read().damage.check().is_err());
         assert!(Store::open(folder.path()).unwrap_err().is_damage());
+    }
+
+    #[test]
+    fn erased_garbage_leaves_the_file_even_after_a_crash() {
+        for crashes in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            let mut store = Store::create(folder.path()).unwrap();
+            commit(&store, 1, b"secret");
+            commit(&store, 2, b"kept");
+            let mut batch = Batch::default();
+            batch.erase_garbage();
+            if crashes {
+                store.rows.write().append(batch).unwrap();
+                store = Store::open(folder.path()).unwrap();
+            } else {
+                store.commit(batch).unwrap();
+            }
+            assert!(memchr::memmem::find(&fs::read(&store.path).unwrap(), b"secret").is_none());
+            assert_eq!(content(&store.rows.read()), (vec![(2, "kept".into())], "kept".into()));
+            assert!(!store.rows.read().needs_compaction());
+        }
     }
 
     #[test]

@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use super::store::{Batch, Rows};
 use super::window::{CHUNK_SLOTS, Segments, WindowRow};
 use super::{
-    ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint, put_subscriptions,
+    ATTEMPTS, ERASURE, Error, Journal, RESTORING, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint,
+    put_subscriptions,
 };
 use crate::app::instance::InstanceId;
 use crate::replica::core::identity::IdentityKey;
@@ -134,6 +135,10 @@ impl Journal {
             put(batch, TOTALS, &values.totals)?;
             put(batch, SCHEDULES, &values.schedules)?;
             put_subscriptions(batch, &values.subscriptions, Position(0))?;
+            if let Some(erasure) = &values.erasure {
+                put(batch, ERASURE, erasure)?;
+                batch.erase_garbage();
+            }
             put(batch, ATTEMPTS, attempts)
         })
     }

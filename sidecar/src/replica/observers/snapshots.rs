@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 use decree_wire::snapshot::Step;
 use tokio::time::Instant;
 
+use crate::protocol::erasure::Erasure;
 use crate::protocol::note::Note;
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
@@ -23,6 +24,7 @@ pub(crate) struct SnapshotRounds {
     delivery_started: Option<Instant>,
     /// The furthest of the commands that overlap, until it is applied.
     last_overlapping: Option<Position>,
+    erasure: Option<Erasure>,
 }
 
 impl SnapshotRounds {
@@ -57,6 +59,10 @@ impl Observer for SnapshotRounds {
     ) -> Result<(), Error> {
         let took = entry.command().map_or(Duration::ZERO, |_| self.take_delivery_time(entry.position()));
         let Some(snapshots) = &self.snapshots else { return Ok(()) };
+        if let Some(erasure) = entry.erasure(self.erasure) {
+            self.erasure = Some(erasure);
+            snapshots.observe_erasure(erasure);
+        }
         match entry.body() {
             Body::Command(record) if record.is_subscription_record() => {
                 snapshots.count_bytes(record.payload.len())
@@ -83,6 +89,10 @@ impl Observer for SnapshotRounds {
     fn reset(&mut self, reset: Reset<'_>) {
         self.delivery_started = None;
         self.last_overlapping = None;
+        self.erasure = reset.current().and_then(|current| current.checkpoint.erasure);
+        if let Some(snapshots) = &self.snapshots {
+            snapshots.set_applied_erasure(self.erasure);
+        }
         if let (Some(snapshots), Reset::Empty | Reset::Restored(_)) = (&self.snapshots, reset) {
             snapshots.restarts_from(reset.current().and_then(|current| current.checkpoint.position()));
         }

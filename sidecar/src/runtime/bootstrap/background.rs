@@ -1,5 +1,6 @@
 //! The tasks that run beside the replica.
 
+use decree_wire::level::LogCapability;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
@@ -26,6 +27,8 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
         let is_held = features.events.is_stalled() || features.handover.is_open();
         (!is_held).then_some(position)
     };
+    let may_erase = || replica.snapshot_position().is_some() && replica.log().has(LogCapability::Erasures);
+    let unsent_from = || features.subscriptions.state().ledger.unsent_from();
     let is_behind = || replica.pace().is_behind() && !features.handover.is_open();
     let is_disputed = || replica.history().is_disputed();
     let overlapping_since = || replica.pace().overlapping_since();
@@ -42,6 +45,8 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
     let mut tasks = FuturesUnordered::from_iter([
         importing.boxed(),
         features.snapshots.run(snapshot_position, is_behind, is_disputed, overlapping_since).boxed(),
+        features.snapshots.request_erasures(may_erase).boxed(),
+        features.snapshots.erase(unsent_from).boxed(),
         writer.run(|| agent.phase() != Phase::Running).boxed(),
         lag_check.run().boxed(),
         scheduler.run().boxed(),

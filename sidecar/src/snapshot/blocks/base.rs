@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use decree_wire::position::Position;
+
 use crate::snapshot::catalog::Catalog;
 use crate::snapshot::manifest::{AppState, Blocks, Manifest, Pack, SnapshotId};
 
@@ -16,9 +18,9 @@ pub(super) fn pack_bytes(length: u64) -> u64 {
     MIN_PACK_BYTES.max(length / MAX_FULL_PACKS)
 }
 
-/// The base for the snapshot `id`, with only the packs that may be reused.
-pub(crate) fn choose(id: &SnapshotId, catalog: &Catalog, keep: u32) -> Option<Blocks> {
-    let stored = || catalog.of(&id.class);
+/// The base for the snapshot `id`, with only the packs that may be reused. Those before `erased` may not.
+pub(crate) fn choose(id: &SnapshotId, catalog: &Catalog, keep: u32, erased: Position) -> Option<Blocks> {
+    let stored = || catalog.of(&id.class).filter(|manifest| manifest.id.position >= erased);
     // An origin and the snapshot that it was made from are no fallback for each other, and its class is paused.
     if id.origin_of.is_some()
         && let Some(source) = stored().filter(|source| source.id.position == id.position).find_map(blocks)
@@ -38,9 +40,14 @@ pub(crate) fn choose(id: &SnapshotId, catalog: &Catalog, keep: u32) -> Option<Bl
 }
 
 /// A handover's `baseline`, with only the packs that the newest snapshot built on it still has. `None` if there is none.
-pub(crate) fn of_baseline(id: &SnapshotId, catalog: &Catalog, baseline: &Blocks) -> Option<Blocks> {
+pub(crate) fn of_baseline(
+    id: &SnapshotId,
+    catalog: &Catalog,
+    baseline: &Blocks,
+    erased: Position,
+) -> Option<Blocks> {
     let stored = catalog.of(&id.class).filter(|manifest| {
-        manifest.id.position <= id.position
+        (erased..=id.position).contains(&manifest.id.position)
             && manifest.id.origin_of.is_none()
             && catalog.is_reusable(manifest)
     });

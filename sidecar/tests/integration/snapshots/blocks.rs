@@ -10,6 +10,7 @@ use decree_wire::position::Incarnation;
 use serde_json::json;
 use tempfile::TempDir;
 
+use super::erasure::{self, SECRET};
 use super::fixture::{Stores, enable};
 use super::store_app::StoreApp;
 use crate::support::authority::{When, peer};
@@ -146,6 +147,24 @@ fn kills_during_a_capture_and_a_restore_lose_nothing() {
     pod.start_app();
     pod.take_snapshots(1);
     pod.start();
+}
+
+#[test]
+fn an_erasure_rewrites_the_packs_and_deletes_the_kept_copy() {
+    let mut pod = Pod::new();
+    pod.member().extend("eraseAfterMs", json!(86_400_000));
+    pod.start();
+    pod.fill(4, 1 << 20);
+    pod.stores.send(0, "PUT", "secret", "private", SECRET);
+    pod.take_snapshots(2);
+    pod.stores.send(0, "DELETE", "forget", "private", "");
+    pod.take_snapshots(3);
+    assert!(erasure::remains(pod.member()).iter().any(|name| name.contains(".pack-")), "no pack is reused");
+    let position = erasure::begin(pod.member());
+    until("the erasure", || erasure::has_finished(pod.member(), position));
+    assert_eq!(erasure::remains(pod.member()), [""; 0]);
+    assert!(!pod.kept_copy().exists());
+    pod.start_on_an_empty_volume();
 }
 
 #[test]

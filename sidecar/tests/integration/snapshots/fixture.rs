@@ -8,6 +8,7 @@ use decree_wire::group::Durability;
 use serde_json::{Value, json};
 
 use super::store_app::{Data, StoreApp};
+use crate::group_formation::Formation;
 use crate::support::client::{TestResponse, request};
 use crate::support::member::{Member, Members};
 use crate::support::ports::free_port;
@@ -38,9 +39,11 @@ pub(super) fn enable(document: &mut Document, every_commands: u64, source: &Valu
 impl Stores {
     /// Prepares the members, without starting them or their applications.
     pub(super) fn new(count: usize, configure: impl Fn(&mut Document)) -> Self {
-        let members = Members::fixed(count, Durability::Quorum, configure);
-        let ports = (0..count).map(|_| free_port());
-        let ports: Vec<u16> = ports.collect();
+        Self::of(Members::fixed(count, Durability::Quorum, configure))
+    }
+
+    pub(super) fn of(members: Members) -> Self {
+        let ports: Vec<u16> = members.all.iter().map(|_| free_port()).collect();
         for (member, port) in members.all.iter().zip(&ports) {
             member.reconfigure(|document| {
                 let rules = vec![Rule {
@@ -64,6 +67,22 @@ impl Stores {
             self.restart_app(n);
         }
         Self { members: self.members.running(), ..self }
+    }
+
+    /// Like [`Self::running`], for members that wait for the operator. Only such a group archives its log.
+    pub(super) fn formed(mut self) -> Self {
+        let all: Vec<_> = (0..self.apps.len()).collect();
+        for n in &all {
+            self.restart_app(*n);
+        }
+        let group = Formation::start(self.members);
+        let genesis = group.genesis(0, "one");
+        assert_eq!(group.initialize(0, &genesis).0, 200);
+        group.settings(&[0]);
+        for n in 1..all.len() {
+            group.grow(&all[..n], n, &genesis, None);
+        }
+        Self { members: group.members, ..self }
     }
 
     pub(super) fn restart_app(&mut self, n: usize) {

@@ -67,6 +67,7 @@ impl StoreApp {
         let state = Arc::new(AppState { data: Mutex::new(data.collect()), folder, ..AppState::default() });
         let router = Router::new()
             .route("/data/{key}", put(replace).post(append).delete(remove).get(read))
+            .route("/data/{key}/echo", post(read))
             .route("/data/guarded", put(guarded))
             .route("/data/poison", post(poison))
             .route("/data/stream", post(subscribe))
@@ -150,6 +151,9 @@ async fn until_cleared(flag: &AtomicBool) {
 }
 
 async fn remove(State(app): State<Arc<AppState>>, Path(key): Path<String>) -> StatusCode {
+    if let Some(folder) = &app.folder {
+        let _ = std::fs::remove_file(folder.join(&key));
+    }
     app.data.lock().remove(&key).map_or(StatusCode::NOT_FOUND, |_| StatusCode::OK)
 }
 

@@ -138,6 +138,29 @@ fn a_backlog_survives_snapshots_purges_and_a_restart_of_all_pods() {
 }
 
 #[test]
+fn an_erasure_waits_for_unsent_events_and_loses_none() {
+    let source = json!({"http": {"save": "/state", "load": "/state"}});
+    let mut engine = Engine::new(1, None, |document| {
+        document.features.snapshots = from_value(json!({"sources": {"a": source, "b": source}})).unwrap();
+        document.erase_after_ms = Some(86_400_000);
+    })
+    .running();
+    engine.endpoint.stop();
+    engine.write(10);
+    let position = engine.members.all[0].call("POST", "/v1/erase", "").json()["position"].as_u64();
+    assert!(position.is_some());
+    let erasure = |member: &Member| member.status()["snapshots"]["erasure"].take();
+    engine.until("the cause is reported", |engine| {
+        erasure(&engine.members.all[0])["waitsFor"].to_string().contains("a subscription to send the event")
+    });
+    engine.endpoint.listen();
+    engine.until("both classes have erased", |engine| {
+        engine.members.all.iter().all(|member| erasure(member)["position"].as_u64() >= position)
+    });
+    assert_eq!([engine.endpoint.count(), engine.learned().len()], [10, 10]);
+}
+
+#[test]
 #[ignore = "is slow: cargo verify --full"]
 fn stopped_sidecars_repeat_no_event_and_killed_ones_lose_none() {
     let mut engine = Engine::new(2, None, |_| {}).running();

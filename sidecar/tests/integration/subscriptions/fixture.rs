@@ -144,7 +144,7 @@ impl Engine {
         self.members.all.split_last().unwrap().1
     }
 
-    fn learned(&self) -> Vec<String> {
+    pub(super) fn learned(&self) -> Vec<String> {
         let received = self.members.all.last().unwrap().application.received();
         received.iter().filter_map(|body| body.strip_suffix(EVENT_SUFFIX)).map(str::to_owned).collect()
     }

@@ -26,6 +26,7 @@ pub(crate) enum Conditions {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadFault {
     Hang,
+    Refuse,
     RefuseOnce,
 }
 
@@ -101,6 +102,10 @@ impl S3Server {
         self.bucket.lock().refusals
     }
 
+    pub(crate) fn objects(&self) -> Vec<(String, Bytes)> {
+        self.bucket.lock().objects.iter().map(|(key, (content, _))| (key.clone(), content.clone())).collect()
+    }
+
     pub(crate) fn count(&self, part_of_key: &str) -> usize {
         self.bucket.lock().objects.keys().filter(|key| key.contains(part_of_key)).count()
     }
@@ -117,7 +122,7 @@ async fn handle(
     let fault = if method == Method::GET { bucket.lock().fault_for(uri.path()) } else { None };
     match fault {
         Some(ReadFault::Hang) => return std::future::pending().await,
-        Some(ReadFault::RefuseOnce) => return StatusCode::FORBIDDEN.into_response(),
+        Some(ReadFault::Refuse | ReadFault::RefuseOnce) => return StatusCode::FORBIDDEN.into_response(),
         None => {}
     }
     let bucket = &mut *bucket.lock();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::fixture::{Application, ENGINE, Engine, TIMEOUT};
 
-fn scale(namespace: &Namespace, replicas: usize) -> Result<()> {
+pub(super) fn scale(namespace: &Namespace, replicas: usize) -> Result<()> {
     namespace.scale(&format!("deployment/{ENGINE}"), replicas)?;
     namespace.wait("the new number of pods", TIMEOUT, || {
         Ok((namespace.agent_pods(ENGINE)?.len() == replicas).then_some(()))

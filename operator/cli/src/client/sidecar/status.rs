@@ -128,6 +128,17 @@ pub(crate) struct Snapshots {
     /// an unknown time.
     #[serde(deserialize_with = "present")]
     pub(crate) restorable_from: Option<Option<i64>>,
+    /// Set with `snapshots.eraseAfter`.
+    pub(crate) erasure: Option<Erasure>,
+}
+
+/// The last erasure that has finished, and what a later one waits for.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Erasure {
+    pub(crate) position: Option<u64>,
+    pub(crate) erased_before: Option<i64>,
+    pub(crate) waits_for: Option<String>,
 }
 
 /// Tells null from an absent field.

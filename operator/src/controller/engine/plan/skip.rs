@@ -638,7 +638,13 @@ mod tests {
             let report = |position, oldest: Option<u64>| {
                 let position = Position(position);
                 let trim_before = oldest.map(Position);
-                Some(decree_wire::snapshot::SnapshotReport { position, bytes: 1, time: 0, trim_before })
+                Some(decree_wire::snapshot::SnapshotReport {
+                    position,
+                    bytes: 1,
+                    time: 0,
+                    trim_before,
+                    erased_before: None,
+                })
             };
             fixture.heartbeat("a").class = "opa".into();
             fixture.heartbeat("a").snapshot = report(5, Some(3));

@@ -201,7 +201,13 @@ mod tests {
         Heartbeat {
             incarnation: Some(Incarnation("id-1".into())),
             position: Some(Position(100)),
-            snapshot: Some(SnapshotReport { position: Position(90), bytes: 1, time: 0, trim_before }),
+            snapshot: Some(SnapshotReport {
+                position: Position(90),
+                bytes: 1,
+                time: 0,
+                trim_before,
+                erased_before: None,
+            }),
             ..suspect::example(uid)
         }
     }
@@ -363,7 +369,13 @@ mod tests {
     fn agent_at(uid: &str, position: u64, trim_before: u64) -> Heartbeat {
         let position = Position(position);
         let trim_before = Some(Position(trim_before));
-        let snapshot = Some(SnapshotReport { position: Position(1090), bytes: 1, time: 0, trim_before });
+        let snapshot = Some(SnapshotReport {
+            position: Position(1090),
+            bytes: 1,
+            time: 0,
+            trim_before,
+            erased_before: None,
+        });
         Heartbeat { position: Some(position), snapshot, ..agent(uid, None) }
     }
 

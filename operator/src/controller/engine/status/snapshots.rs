@@ -32,18 +32,34 @@ pub(super) fn newest(
             classes.insert(&recorded.class, recorded.clone());
         }
     }
-    classes.into_values().collect()
+    let recorded =
+        previous.iter().filter(|recorded| recorded.log == log).map(|recorded| recorded.erased_before.clone());
+    let erased_before = erased_before(view).max(recorded.max().flatten());
+    classes
+        .into_values()
+        .map(|status| SnapshotStatus { erased_before: erased_before.clone(), ..status })
+        .collect()
+}
+
+/// The earliest time among all agents, including the silent ones.
+fn erased_before(view: &View) -> Option<Time> {
+    let reported = view.agents.values().map(|agent| agent.heartbeat.as_ref()?.snapshot?.erased_before);
+    time(reported.min()??)
+}
+
+/// The API server stores whole seconds. A fraction would make every status differ from the stored one.
+fn time(milliseconds: i64) -> Option<Time> {
+    Timestamp::from_second(milliseconds.max(0) / 1000).ok().map(Time)
 }
 
 fn status(class: &str, log: &str, report: SnapshotReport) -> SnapshotStatus {
-    // The API server stores whole seconds. A fraction would make every status differ from the stored one.
-    let time = Timestamp::from_second(report.time.max(0) / 1000).ok();
     SnapshotStatus {
         class: class.to_owned(),
         log: log.to_owned(),
         position: i64::try_from(report.position.0).unwrap_or(i64::MAX),
         bytes: i64::try_from(report.bytes).unwrap_or(i64::MAX),
-        time: time.map(Time),
+        time: time(report.time),
+        erased_before: None,
     }
 }
 
@@ -64,6 +80,7 @@ mod tests {
                 bytes: 9,
                 time: 1500,
                 trim_before: None,
+                erased_before: (*at > 100).then(|| at.cast_signed() * 1000),
             }),
             ..suspect::example(&at.to_string())
         }))
@@ -75,10 +92,29 @@ mod tests {
         let time = Some(Time(Timestamp::from_second(1).unwrap()));
         assert_eq!(
             first,
-            [SnapshotStatus { class: "opa".into(), log: "one".into(), position: 10, bytes: 9, time }]
+            [SnapshotStatus {
+                class: "opa".into(),
+                log: "one".into(),
+                position: 10,
+                bytes: 9,
+                time,
+                erased_before: None
+            }]
         );
         assert_eq!(newest(&first, &reporting(&[20]), Some("one"), false), first);
         assert_eq!(newest(&first, &reporting(&[20]), Some("one"), true)[0].position, 20);
+    }
+
+    #[test]
+    fn an_erasure_counts_once_every_agent_reports_it_and_survives_a_restart() {
+        let first = newest(&[], &reporting(&[200, 10]), Some("one"), true);
+        assert_eq!(first[0].erased_before, None);
+        let erased = newest(&first, &reporting(&[200, 150]), Some("one"), false);
+        assert_eq!(erased[0].erased_before, time(150_000));
+        assert_eq!(
+            newest(&erased, &reporting(&[300, 10]), Some("one"), true)[0].erased_before,
+            time(150_000)
+        );
     }
 
     #[test]

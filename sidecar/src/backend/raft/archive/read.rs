@@ -54,6 +54,11 @@ impl Archive {
         first.unwrap_or_else(|| self.head.checkpoint().next)..self.head.next()
     }
 
+    /// The index of the oldest entry in any segment. It can precede those that can be read.
+    pub(crate) fn oldest_stored(&self) -> u64 {
+        self.head.all_segments().next().map_or(self.head.next(), |oldest| oldest.first)
+    }
+
     pub(crate) fn into_log(self) -> ReadOnlyLog {
         let head = Arc::clone(&self.head);
         let checkpoints = head.retained.checkpoints.iter().cloned().chain([head.checkpoint()]).collect();

@@ -116,7 +116,7 @@ impl Uploader<'_> {
         self.replace_head(&head, version).await
     }
 
-    async fn replace_head(&self, head: &Head, version: Option<Version>) -> Result<(), Error> {
+    pub(super) async fn replace_head(&self, head: &Head, version: Option<Version>) -> Result<(), Error> {
         match self.s3.write_if(HEAD, checked_json::encode(head)?, version).await? {
             true => Ok(()),
             false => Err(self.refused()),
@@ -156,7 +156,7 @@ impl Uploader<'_> {
     }
 
     /// Reads the head and takes it over for this epoch. Fails if it belongs to a later epoch or another log.
-    async fn claim(&self) -> Result<(Head, Option<Version>), Error> {
+    pub(super) async fn claim(&self) -> Result<(Head, Option<Version>), Error> {
         let empty = Head {
             genesis: self.genesis.clone(),
             cluster: self.cluster.to_owned(),
@@ -230,7 +230,7 @@ impl Uploader<'_> {
         Ok(LogSegment { part, first: range.start, last })
     }
 
-    fn segment_name(&self, last: LogId) -> String {
+    pub(super) fn segment_name(&self, last: LogId) -> String {
         let position = self.genesis.position(last.index);
         archive_part_name(
             ancestor::epoch_at(&self.genesis.incarnation, &self.genesis.ancestors, position),

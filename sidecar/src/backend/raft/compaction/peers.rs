@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::peers::Target;
 use crate::backend::raft::peers::client::PeerClient;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
 use crate::snapshot::download::Download;
@@ -43,6 +44,9 @@ pub(super) struct Inventory {
     /// The member has no room for proposals.
     #[serde(default)]
     pub(super) is_full: bool,
+    /// The last erasure before which the member's disk has nothing.
+    #[serde(default)]
+    pub(super) erasure: Option<Erasure>,
 }
 
 /// The body of a request for an inventory. For a snapshot without an origin, 0.7.0 sends only the position.
@@ -88,6 +92,7 @@ async fn inventory(
         snapshots.announce(saved);
     }
     let published = member.log().and_then(|log| log.view().mirrored.published);
+    let erasure = snapshots.local_erasure();
     let (snapshots, rejected) = match snapshots.settings() {
         Some(settings) if !settings.has_bucket() => {
             let catalog = snapshots.catalog().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
@@ -96,7 +101,7 @@ async fn inventory(
         Some(_) | None => Default::default(),
     };
     let is_full = member.log().is_some_and(|log| log.check_disk_space().is_err());
-    Ok(Json(Inventory { snapshots, rejected, published, is_full }))
+    Ok(Json(Inventory { snapshots, rejected, published, is_full, erasure }))
 }
 
 async fn chunk(

@@ -37,6 +37,7 @@ mod journal_check;
 mod large;
 mod manifest_check;
 mod purged;
+mod rewrite;
 mod schema;
 mod seed;
 mod shared;
@@ -110,7 +111,7 @@ impl Store {
         }
         let Opened { rows, counter, id, writes } = opened;
         let first = state.first();
-        let shared = Arc::new(Shared::new(rows, state, genesis));
+        let shared = Arc::new(Shared::new(path, rows, state, genesis));
         let (queue, queued) = mpsc::channel(QUEUE);
         let writer = Writer {
             shared: shared.clone(),
@@ -340,6 +341,28 @@ impl Store {
     /// How long a sync currently takes: the recent median, or the age of the current write if that is more.
     pub(crate) fn sync_time(&self) -> Option<Duration> {
         self.syncs().median().max(self.writing_for())
+    }
+
+    /// No file of the store has an entry before this index.
+    pub(crate) fn erased(&self) -> u64 {
+        self.shared.state().erased
+    }
+
+    /// The directory that was passed to [`Self::open`].
+    pub(crate) fn folder(&self) -> &Path {
+        self.shared.path.parent().unwrap_or(&self.shared.path)
+    }
+
+    /// Removes all purged entries from the disk. `check_space` gets the size that a copy of the rest may take.
+    pub(crate) async fn rewrite(
+        &self,
+        check_space: impl FnOnce(u64) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), Error> {
+        self.flush().await?;
+        let shared = self.shared.clone();
+        let copy = spawn_blocking(move || rewrite::NewStore::begin(&shared, check_space)).await;
+        let copy = copy.map_err(|error| Error { attempt: "rewrite", detail: error.to_string() })??;
+        self.write(|done| Write::Replace(Box::new(copy), done)).await
     }
 
     /// Waits until all earlier writes are durable.

@@ -45,7 +45,7 @@ pub(super) async fn run(
         };
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };
-    tokio::join!(compaction.run(consumers), archive);
+    tokio::join!(compaction.run(consumers), Box::pin(compaction.erase()), archive);
 }
 
 /// The position from which this agent needs the log. The replica of a standby or retired agent reads none of it.

@@ -7,6 +7,7 @@ use fjall::PersistMode;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
+use super::rewrite::CURRENT;
 use super::schema::{self, Rows, row};
 use super::write_counter::WriteCounter;
 use crate::backend::raft::storage::genesis::Genesis;
@@ -23,7 +24,7 @@ pub(super) struct Meta {
 pub(super) fn empty_store(path: &Path, id: MemberId, genesis: Option<&Genesis>) -> Result<(), Error> {
     let io = Error::io("create");
     fs::create_dir_all(path).map_err(&io)?;
-    let rows = Rows::open(&path.join("store"))?;
+    let rows = Rows::open(&path.join(CURRENT))?;
     let mut batch = rows.batch(PersistMode::SyncAll);
     batch.put(row::META, &Meta { id })?;
     batch.put(row::WRITES, &0_u64)?;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
+use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -34,6 +35,8 @@ const ENTRIES_MEMTABLE_BYTES: u64 = 4 << 20;
 pub(super) const LARGE_BUFFER_BYTES: u64 = 8 << 20;
 /// The metadata memtable size. Every write updates a row or two, and each flush costs about a dozen fsyncs.
 const STATE_MEMTABLE_BYTES: u64 = 1 << 20;
+/// Bytes in each batch of a copy.
+const COPY_BYTES: usize = 1 << 20;
 /// The journal size limit, which is the smallest that fjall accepts.
 const JOURNAL: u64 = 64 << 20;
 
@@ -53,6 +56,8 @@ pub(super) mod row {
     pub(in super::super) const PREFIX: &str = "prefix";
     /// The newest log time at the last purge.
     pub(in super::super) const LOG_TIME: &str = "log-time";
+    /// No file has an entry before this index.
+    pub(in super::super) const ERASED: &str = "erased";
     /// The number of batches written, which is checked against the write counter file.
     pub(in super::super) const WRITES: &str = "writes";
     /// Never stored. Removing it is a write that changes nothing.
@@ -168,6 +173,42 @@ impl Rows {
         self.state.rotate_memtable().map(drop).map_err(failed("purge"))
     }
 
+    /// About the space that a copy of the entries takes, in tables and once more in a journal.
+    pub(super) fn entry_bytes(&self) -> u64 {
+        let bytes = self.entries.disk_space() + self.db.write_buffer_size();
+        bytes + bytes.min(2 * JOURNAL)
+    }
+
+    /// Copies the first entries in `range`, without a sync. Returns the index from which to continue.
+    pub(super) fn copy_entries(&self, range: Range<u64>, to: &Self) -> Result<u64, Error> {
+        let _reading = self.readers.read();
+        let mut batch = to.batch(PersistMode::Buffer);
+        let mut bytes = 0;
+        for row in self.entries.range(range.start.to_be_bytes()..range.end.to_be_bytes()) {
+            let entry = entry(row)?;
+            bytes += batch.put_entry(&entry)?;
+            if bytes >= COPY_BYTES {
+                return batch.commit().map(|()| entry.log_id.index() + 1);
+            }
+        }
+        batch.commit().map(|()| range.end)
+    }
+
+    /// Adds the metadata rows to another database's batch, except for the one about its rewrite.
+    pub(super) fn copy_metadata(&self, to: &mut Batch<'_>) -> Result<(), Error> {
+        for stored in self.state.iter() {
+            let (key, value) = stored.into_inner().map_err(failed("read"))?;
+            if *key != *row::ERASED.as_bytes() {
+                to.batch.insert(&to.rows.state, key, value);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        self.db.persist(PersistMode::SyncAll).map_err(failed("write"))
+    }
+
     #[cfg(test)]
     pub(super) fn buffered_bytes(&self) -> u64 {
         self.db.write_buffer_size()
@@ -224,7 +265,8 @@ impl Batch<'_> {
         self.batch.remove(&self.rows.state, key);
     }
 
-    pub(super) fn put_entry(&mut self, entry: &Entry) -> Result<(), Error> {
+    /// Returns the row's size.
+    pub(super) fn put_entry(&mut self, entry: &Entry) -> Result<usize, Error> {
         let (head, record) = encode_parts(entry)?;
         // fjall would copy a vector once more.
         let value = Slice::from_reader(&mut head.as_slice().chain(record), head.len() + record.len());
@@ -232,7 +274,7 @@ impl Batch<'_> {
         self.batch.insert(&self.rows.entries, key, value.map_err(Error::io("write"))?);
         self.has_entries = true;
         self.has_large_entry |= record.len() >= LARGE_BYTES;
-        Ok(())
+        Ok(head.len() + record.len())
     }
 
     pub(super) fn remove_entry(&mut self, index: u64) {

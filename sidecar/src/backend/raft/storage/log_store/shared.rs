@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Instant;
 
 use openraft::EntryPayload;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use super::cache::{ByteBudget, Tail, size};
@@ -33,6 +34,8 @@ pub(super) struct State {
     pub(super) last: Option<LogId>,
     /// The index of the first entry appended to an empty log, which need not be 0.
     pub(super) begin: u64,
+    /// No file has an entry before this index.
+    pub(super) erased: u64,
     pub(super) snapshot: Option<SnapshotMeta>,
     /// The content of `snapshot`.
     pub(super) prefix: Prefix,
@@ -157,6 +160,10 @@ impl State {
 
     /// Purges all entries up to and including `upto`, which may be past the end of the log.
     pub(super) fn purge(&mut self, upto: LogId) {
+        // A new member that starts from a snapshot has never had the earlier entries.
+        if self.last.is_none() && self.truncations == 0 {
+            self.erased = upto.index() + 1;
+        }
         self.purged = self.purged.max(Some(upto));
         self.last = self.last.max(self.purged);
         self.tail.purge(self.first());
@@ -182,7 +189,10 @@ impl State {
 
 /// The state shared by all handles and the writer.
 pub(super) struct Shared {
-    pub(super) rows: Rows,
+    /// The directory with the database and the write counter.
+    pub(super) path: PathBuf,
+    /// `None` after a failed [`Self::reopen`].
+    rows: RwLock<Option<Rows>>,
     state: Mutex<State>,
     /// Held during each point read, so that concurrent readers of a large entry load it once.
     loading: Mutex<()>,
@@ -199,12 +209,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(rows: Rows, state: State, genesis: Option<Genesis>) -> Self {
+    pub(super) fn new(path: PathBuf, rows: Rows, state: State, genesis: Option<Genesis>) -> Self {
         let committed = watch::Sender::new(state.committed_end());
         let readable = watch::Sender::new(state.readable());
         let genesis = genesis.map(OnceLock::from).unwrap_or_default();
         Self {
-            rows,
+            path,
+            rows: RwLock::new(Some(rows)),
             state: Mutex::new(state),
             loading: Mutex::default(),
             genesis,
@@ -217,6 +228,20 @@ impl Shared {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Waits while the database is being replaced.
+    pub(super) fn rows(&self) -> Result<MappedRwLockReadGuard<'_, Rows>, Error> {
+        let closed = |_| Error { attempt: "read", detail: "the store is closed".into() };
+        RwLockReadGuard::try_map(self.rows.read(), Option::as_ref).map_err(closed)
+    }
+
+    /// Closes the database once no read uses it, and continues with the one from `open`.
+    pub(super) fn reopen(&self, open: impl FnOnce() -> Result<Rows, Error>) -> Result<(), Error> {
+        let mut rows = self.rows.write();
+        *rows = None;
+        *rows = Some(open()?);
+        Ok(())
     }
 
     /// Reports a fatal error to watchers. Only the first error is kept.
@@ -291,7 +316,7 @@ impl Shared {
         let mut small = 0;
         for index in range.clone() {
             if small == POINT_READS {
-                entries.extend(self.rows.read(index, range.end, |entry| limit.admits(entry))?);
+                entries.extend(self.rows()?.read(index, range.end, |entry| limit.admits(entry))?);
                 break;
             }
             let entry = self.load(index, truncations)?;
@@ -318,7 +343,7 @@ impl Shared {
         if let Some(entry) = self.state().large.get(index) {
             return Ok(entry);
         }
-        let mut entry = self.rows.get(index)?;
+        let mut entry = self.rows()?.get(index)?;
         let mut state = self.state();
         if state.truncations == truncations {
             state.large.share(&mut entry);

@@ -12,7 +12,7 @@ use super::error::Error;
 use super::schema::{Rows, is_malformed, row};
 use super::shared::State;
 use super::write_counter::WriteCounter;
-use super::{journal_check, manifest_check};
+use super::{journal_check, manifest_check, rewrite};
 use crate::backend::raft::codec::{self, Kind};
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::types::{LogId, MemberId, StoredMembership};
@@ -35,9 +35,11 @@ pub(super) fn open(path: &Path) -> Result<Opened, Error> {
     let (counter, counted) = WriteCounter::open(&path.join("mark")).map_err(|error| {
         if is_malformed(&error) { Error::damage(error.to_string()) } else { Error::io("open")(error) }
     })?;
-    journal_check::repair(&path.join("store"))?;
-    manifest_check::verify(&path.join("store"))?;
-    let rows = Rows::open(&path.join("store"))?;
+    rewrite::recover(path).map_err(Error::io("open"))?;
+    let database = path.join(rewrite::CURRENT);
+    journal_check::repair(&database)?;
+    manifest_check::verify(&database)?;
+    let rows = Rows::open(&database)?;
     rows.verify_metadata()?;
     let Meta { id } = rows.row(row::META)?.ok_or_else(|| Error::damage("the member ID is missing".into()))?;
     let writes: u64 = rows.row(row::WRITES)?.unwrap_or_default();
@@ -61,6 +63,7 @@ pub(super) fn load(rows: &Rows, genesis: Option<&Genesis>) -> Result<State, Erro
         committed: rows.row(row::COMMITTED)?.flatten(),
         purged,
         last: purged,
+        erased: rows.row(row::ERASED)?.unwrap_or_default(),
         snapshot: rows.row(row::SNAPSHOT)?,
         prefix: rows.row(row::PREFIX)?.unwrap_or_default(),
         applied,

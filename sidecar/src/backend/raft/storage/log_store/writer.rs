@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::cache::size;
 use super::error::Error;
+use super::rewrite::NewStore;
 use super::schema::{Batch, row};
 use super::shared::Shared;
 use super::write_counter::WriteCounter;
@@ -37,6 +38,8 @@ pub(super) enum Write {
     /// Purges all entries up to and including this one.
     Purge(LogId, Done),
     Snapshot(Box<(SnapshotMeta, Prefix)>, Done),
+    /// Replaces the database, after the writes of its group.
+    Replace(Box<NewStore>, Done),
     /// Completes when all earlier writes are durable.
     Flush(Done),
 }
@@ -70,6 +73,7 @@ struct WriteGroup {
     purge: Option<LogId>,
     snapshot: Option<Box<(SnapshotMeta, Prefix)>>,
     truncations: usize,
+    replacement: Option<(Box<NewStore>, Done)>,
     /// The index after the last entry once this group is written, if the group appends or truncates.
     next: Option<u64>,
     /// The callbacks, in submission order.
@@ -126,6 +130,10 @@ impl WriteGroup {
                 self.snapshot = Some(meta);
                 Callback::Done(done)
             }
+            Write::Replace(new, done) => {
+                self.replacement = Some((new, done));
+                return;
+            }
             Write::Flush(done) => Callback::Done(done),
         };
         self.callbacks.push(callback);
@@ -157,6 +165,7 @@ impl Writer {
                 group.add(next);
             }
             let callbacks = std::mem::take(&mut group.callbacks);
+            let replacement = group.replacement.take();
             self.shared.state().writing = Some(Instant::now());
             let result = self.write(group);
             self.shared.state().writing = None;
@@ -169,12 +178,15 @@ impl Writer {
             for callback in callbacks {
                 callback.send(result.clone());
             }
+            if let Some((new, done)) = replacement {
+                Callback::Done(done).send(result.and_then(|()| new.install(&self.shared)));
+            }
         }
     }
 
     /// Returns the next write, after deleting any purged entries.
     fn next(&mut self) -> Option<Write> {
-        if let Some(Err(error)) = self.undeleted.take().map(|first| self.shared.rows.drop_before(first)) {
+        if let Some(Err(error)) = self.undeleted.take().map(|first| self.shared.rows()?.drop_before(first)) {
             // No data is lost, and the next purge or start deletes them.
             tracing::warn!(%error, "cannot delete purged entries from the Raft log");
         }
@@ -185,7 +197,8 @@ impl Writer {
         if let Some(error) = self.shared.failed.borrow().clone() {
             return Err(error);
         }
-        let mut batch = self.shared.rows.batch(PersistMode::SyncData);
+        let rows = self.shared.rows()?;
+        let mut batch = rows.batch(PersistMode::SyncData);
         batch.put(row::WRITES, &(self.writes + 1))?;
         if let Some(vote) = &group.vote {
             batch.put(row::VOTE, vote)?;
@@ -198,7 +211,9 @@ impl Writer {
         if let Some(purge) = &group.purge {
             batch.put(row::PURGED, purge)?;
             // Save the log time, because the purge may remove the entry that carries it.
-            batch.put(row::LOG_TIME, &self.shared.state().log_time)?;
+            let state = self.shared.state();
+            batch.put(row::LOG_TIME, &state.log_time)?;
+            batch.put(row::ERASED, &state.erased)?;
         }
         if let Some((meta, prefix)) = group.snapshot.as_deref() {
             batch.put(row::SNAPSHOT, meta)?;
@@ -207,12 +222,13 @@ impl Writer {
         let (next, memberships, topics) = self.put_lazy_state(&group, &mut batch)?;
         for (index, entry) in group.entries {
             match entry {
-                Some(entry) => batch.put_entry(&entry)?,
+                Some(entry) => _ = batch.put_entry(&entry)?,
                 None => batch.remove_entry(index),
             }
         }
         let started = Instant::now();
         batch.commit()?;
+        drop(rows);
         let sync_time = started.elapsed();
         self.synced.observe(sync_time.as_secs_f64());
         self.writes += 1;
