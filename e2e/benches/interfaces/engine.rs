@@ -111,7 +111,7 @@ fn manifest(size: Size) -> Value {
     let class = json!({"class": "bench", "app": {"port": 8080}, "replicate": {"rules": rules}});
     let mut spec = json!({"consensusGroup": {"name": "bench"}, "agents": [class]});
     if size.state_mib.is_some() {
-        spec["snapshots"] = json!({});
+        spec["snapshots"] = json!({"eraseAfter": "720h"});
         spec["agents"][0]["snapshot"] = json!({"volume": {"name": "data"}});
     }
     json!({

@@ -61,6 +61,10 @@ pub(crate) fn time_all(mut engine: Engine) -> Result<Vec<(String, String)>> {
         let script = format!("cp {EXPORT} copy && sync copy && sha256sum copy && rm copy");
         finish(Command::new("sh").args(["-c", &script]).current_dir(&engine.files))
     });
+    match engine.size.state_mib {
+        Some(_) => times.add("`decree erase`", || run(&engine, "erase --yes --timeout 1800", &[])),
+        None => times.0.push(("`decree erase`".into(), String::new())),
+    }
     times.add("Stop `decree dev`", || engine.session.interrupt().map(drop));
     let mut session = None;
     times.add("Restart `decree dev`", || {
