@@ -231,7 +231,7 @@ paths:
       - {name: id, in: query, schema: {type: string}}
       - name: status
         in: query
-        description: A status such as `402` or `4xx`, or `ordered`, `duplicate`, `void` or `skipped`.
+        description: A status such as `402` or `4xx`, or `ordered`, `aborted`, `duplicate`, `void` or `skipped`.
         schema: {type: string}
       - {name: limit, in: query, schema: {type: integer, default: 50, maximum: 1000}}
       - {name: oldestFirst, in: query, schema: {type: boolean, default: false}}
@@ -727,6 +727,7 @@ components:
               class: {type: string}
               result: {$ref: "#/components/schemas/CommandResult"}
               status: {type: integer, nullable: true}
+              aborted: {type: boolean, description: The application aborted its response after the status.}
 
     CommandResult:
       type: object
@@ -819,12 +820,15 @@ components:
         revision: {type: string, nullable: true, description: Known only for a class with handovers.}
         key: {type: string, nullable: true, description: Equal for commands with the same key.}
         calls: {type: array, items: {$ref: "#/components/schemas/RecordedCall"}}
+        retriedAt: {type: array, items: {type: integer, format: int64}, description: The log times at which a retry after a failed call was decided.}
+        canceledAt: {$ref: "#/components/schemas/OptionalTime"}
         disputedAt: {type: integer, format: int64, nullable: true, description: Where the agents' digests differed.}
         digest: {type: string, enum: [Outcome, Status, None]}
         ignored: {type: array, items: {type: string}, description: The rule's `digestIgnore`.}
         ignoresFieldOrder: {type: boolean}
 
     RecordedCall:
+      description: A stream that is still running has `started` and the `response` so far, but no `finished`.
       type: object
       required: [requestHash, occurrence]
       properties:
@@ -892,6 +896,7 @@ components:
         reasoning: {type: string}
         toolCalls: {type: array, items: {$ref: "#/components/schemas/ToolCall"}}
         finishReason: {type: string, nullable: true}
+        complete: {type: boolean, description: "The model has marked its end, with or without a reason."}
         cut: {type: boolean}
 
     ToolCall:

@@ -68,13 +68,16 @@ test('a killed agent falls behind and recovers', async ({ page, session }) => {
   for (let number = 0; number < 60; number++) await session.post(`/items/${number}`, 'x');
   await expect(lane).toContainText(/\d{2} behind/);
   await expect(page.getByText('2 of 3', { exact: true })).toBeVisible();
-  session.releaseAgent();
+  session.release();
   await expect(lane).toContainText(/Ready.*up to date/);
   await expect(section(page, 'Largest lag')).toContainText(/Peak \d{2}/);
 
   await follow(page, 'Commands');
   await follow(page, 'Older');
   await expect(page.getByRole('link', { name: 'POST /items/' }).first()).toHaveText('POST /items/9');
+  await follow(page, 'Newer');
+  await expect(page.getByRole('link', { name: 'POST /items/' }).last()).toHaveText('POST /items/10');
+  await expect(page.getByRole('link', { name: 'POST /items/' }).first()).toHaveText('POST /items/59');
   await page.getByLabel('Path prefix').fill('/items/5');
   await page.keyboard.press('Enter');
   await expect(page.getByRole('link', { name: 'POST /items/' })).toHaveCount(11);
@@ -88,6 +91,97 @@ test('the differing field of a diverging application is marked', async ({ page, 
   await expect(section(page, 'First differing command')).toContainText('first-quote');
   await expect(page.getByRole('rowheader')).toHaveText(['field /quote/reference']);
   await expect(page.locator('mark')).toHaveText(Array(3).fill(/^"reference": \d+$/));
+});
+
+test('a difference at the end of a large response is found', async ({ page, session }) => {
+  await page.goto(await session.startApplication());
+  await session.post('/report', '{}');
+  await follow(page, 'Compare the responses');
+  await expect(page.getByRole('rowheader')).toHaveText(['field /reference']);
+});
+
+test('a differing state leads to its field and to the command before it', async ({ page, session }) => {
+  await page.goto(await session.startApplication('--state-check=/state'));
+  await session.post('/remember', '', { 'idempotency-key': 'cause' });
+  await follow(page, 'Compare the responses');
+  await expect(page.getByText('first in field /owner')).toBeVisible();
+  await session.post('/pay', '1');
+  await page.reload();
+  await expect(section(page, 'Last command before the state differed')).toContainText('cause');
+});
+
+test('without a majority the page is red, says that writes have stopped, and recovers', async ({ page, session }) => {
+  await page.goto(await session.startApplication());
+  await session.whileSuspended(/-[12]$/, async () => {
+    await expect(page.getByText('Writes have stopped')).toBeVisible();
+    await expect(page.getByText('Failing', { exact: true })).toHaveClass(/bad/);
+    await expect(page.getByRole('status')).toHaveText('Delayed');
+    expect((await page.getByText('What to do').locator('..').allTextContents()).join()).not.toMatch(/pod|port 7|conditions/);
+  });
+  await expect(page.getByText('Healthy', { exact: true })).toBeVisible();
+});
+
+test('a running turn shows its words so far, and an aborted response is red', async ({ page, session }) => {
+  await page.goto(await session.startApplication());
+  await follow(page, 'Commands');
+  session.hold();
+  const turn = session.send('/slow/ask', 'slow');
+  await follow(page, 'POST /slow/ask');
+  const call = section(page, /^Recorded call/);
+  await expect(call.getByRole('blockquote')).toHaveText('So far');
+  await expect(call).toContainText('Still streaming');
+  await call.getByText('Stream as received').click();
+  session.release();
+  await turn;
+  await expect(call.getByRole('blockquote')).toHaveText('So far, so good.');
+  await expect(call).toContainText('Complete');
+  await expect(call.getByText('[DONE]')).toBeVisible();
+
+  await session.send('/abort', 'aborted');
+  await follow(page, 'Commands');
+  await expect(page.getByText('200, aborted')).toHaveClass(/bad/);
+  await follow(page, 'POST /abort');
+  await expect(section(page, 'Outcome in app').getByText('200, aborted')).toHaveClass(/bad/);
+});
+
+test('a selection pauses the page visibly', async ({ page, session }) => {
+  await page.goto(await session.startApplication());
+  await session.post('/first', '');
+  await follow(page, 'Commands');
+  await page.getByRole('columnheader', { name: 'Request' }).selectText();
+  await session.post('/second', '');
+  await expect(page.getByText(/^Updated \d+ s ago/)).toBeVisible();
+  await expect(page.getByRole('status')).toHaveText('Paused');
+  await page.getByLabel('Path prefix').click();
+  await expect(page.getByRole('link', { name: 'POST /second' })).toBeVisible();
+  await expect(page.getByRole('status')).toHaveText('Live');
+});
+
+test('a search prefers the ID, a time range survives its URL, and long IDs and events are shown', async ({ page, session }) => {
+  const longId = 'long-'.repeat(30);
+  await page.goto(await session.startApplication());
+  await session.post('/by-position', '', { 'idempotency-key': longId });
+  await follow(page, 'Commands');
+  const row = page.getByRole('row', { name: longId });
+  const position = await row.getByRole('cell').first().innerText();
+  const second = (await row.locator('time').innerText()).slice(0, 19).replace(' ', 'T');
+  await session.post('/by-id', '', { 'idempotency-key': position });
+  await search(page, position);
+  await expect(page.getByRole('heading', { name: 'POST /by-id' })).toBeVisible();
+  await follow(page, `position ${position}`);
+  await expect(page.getByRole('heading', { name: 'POST /by-position' })).toBeVisible();
+
+  await follow(page, 'Commands');
+  await page.goto(`${page.url()}&since=${second}Z&until=${second}Z`);
+  await page.getByRole('button', { name: 'Filter' }).click();
+  await page.waitForURL(/path=/);
+  await page.reload();
+  for (const label of ['Since (UTC)', 'Until (UTC)']) {
+    expect(Date.parse(await page.getByLabel(label).inputValue())).toBe(Date.parse(second));
+  }
+  await expect(row).toBeVisible();
+  await follow(page, 'Events');
+  await expect(page.getByRole('heading', { name: 'No subscriptions' })).toBeVisible();
 });
 
 test('markup and script stay text in the page, in an export and in a backtest', async ({ page, session }) => {
@@ -136,12 +230,15 @@ test('a streamed answer is reassembled, and large and binary bodies get a note',
   await expect(section(page, 'Request')).toContainText('Binary data');
 });
 
-test('a disconnected page says so, keeps its content and reconnects', async ({ page, context, session, errors }) => {
+test('a paused page notices a disconnection, and reconnects', async ({ page, context, session, errors }) => {
   await page.goto(await session.startApplication());
+  await page.getByRole('button', { name: 'Pause' }).click();
   await context.setOffline(true);
   await expect(page.getByRole('alert')).toContainText('does not respond');
   await expect(page.getByText('Agents ready', { exact: true })).toBeVisible();
   await context.setOffline(false);
+  await expect(page.getByRole('status')).toHaveText('Paused');
+  await page.getByRole('button', { name: 'Resume' }).click();
   await expect(page.getByRole('status')).toHaveText('Live');
   await expect(page.getByRole('alert')).toBeHidden();
   // Chromium itself logs each failed request.

@@ -36,7 +36,7 @@ async function capture(view) {
 async function capturePayments(session) {
   const url = await session.startPayments();
   // In Raft a learner never leads, so a leader named learner-0 would mislead. This write needs another leader.
-  await session.whileSuspended('learner', () => session.pay('first', FRAUD));
+  await session.whileSuspended(/^learner-/, () => session.pay('first', FRAUD));
   await page.goto(url);
   await capture('engines');
   await follow(page, 'payments');
@@ -81,7 +81,7 @@ async function captureProblems(session) {
   for (let amount = 40; amount < 80; amount++) await session.post('/pay', String(amount));
   await lane.getByText(/\d{2} behind/).waitFor();
   await capture('engine-behind');
-  session.releaseAgent();
+  session.release();
   await lane.getByText('Ready', { exact: true }).waitFor();
 
   await session.post('/quote', '{"card": "ann"}');

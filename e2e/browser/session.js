@@ -37,8 +37,10 @@ export class Session {
     return this.#start('python3', ['-B', PAYMENTS, '--listen=0', '--state-dir', this.#state]);
   }
 
-  startApplication() {
-    const flags = ['--replicate=POST /', '--start-timeout=300', `--run-upstream=model=node '${APPLICATION}'`, '--record=model'];
+  /** @param {string[]} extraFlags */
+  startApplication(...extraFlags) {
+    const model = [`--run-upstream=model=node '${APPLICATION}'`, '--record=model', '--stream=model'];
+    const flags = ['--replicate=POST /', '--start-timeout=300', ...model, ...extraFlags];
     return this.#start('decree', ['dev', '--listen=0', '--state-dir', this.#state, ...flags, '--', 'node', APPLICATION]);
   }
 
@@ -73,6 +75,16 @@ export class Session {
   }
 
   /**
+   * Sends a command once. Resolves when its response has ended or broken off.
+   * @param {string} path
+   * @param {string} id
+   */
+  async send(path, id) {
+    const response = fetch(this.#front + path, { method: 'POST', headers: { 'idempotency-key': id } });
+    await response.then((begun) => begun.text()).catch(() => {});
+  }
+
+  /**
    * Returns the payments example's decision.
    * @param {string} id
    * @param {typeof FRAUD} input
@@ -83,25 +95,29 @@ export class Session {
     return JSON.parse(await this.post('/v1/data/payments/decision', JSON.stringify({ input }), headers)).result;
   }
 
-  /** Kills the last agent, and returns its name. Its application stays down until `releaseAgent`. */
+  /** Kills the last agent, and returns its name. Its application stays down until `release`. */
   killAgent() {
     const agent = this.#agents().at(-1) ?? assert.fail('no agent runs');
-    writeFileSync(this.#hold, '');
+    this.hold();
     for (const pid of [agent.applicationPid, agent.sidecarPid]) process.kill(pid, 'SIGKILL');
     return agent.name;
   }
 
-  releaseAgent() {
+  hold() {
+    writeFileSync(this.#hold, '');
+  }
+
+  release() {
     rmSync(this.#hold);
   }
 
   /**
-   * Suspends the sidecars of a class until `action` has finished.
-   * @param {string} className
+   * Suspends the sidecars of some agents until `action` has finished.
+   * @param {RegExp} names
    * @param {() => Promise<unknown>} action
    */
-  async whileSuspended(className, action) {
-    const agents = this.#agents().filter((agent) => agent.name.startsWith(`${className}-`));
+  async whileSuspended(names, action) {
+    const agents = this.#agents().filter((agent) => names.test(agent.name));
     for (const agent of agents) process.kill(agent.sidecarPid, 'SIGSTOP');
     try {
       await action();

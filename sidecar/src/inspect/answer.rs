@@ -1,5 +1,5 @@
-//! Reassembles a model's answer from server-sent events: OpenAI's chat completions and responses, and Anthropic's
-//! messages. No I/O.
+//! Reassembles a model's answer from server-sent events: OpenAI's chat completions and responses, Anthropic's
+//! messages, and Gemini's candidates. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,13 @@ pub(super) fn reassemble(stream: &str, limit: usize) -> Option<Answer> {
     for line in stream.lines().chain([""]) {
         if let Some(more) = line.strip_prefix("data:") {
             data.extend([more, "\n"]);
-        } else if line.is_empty()
-            && let Ok(event) = serde_json::from_str::<Value>(&std::mem::take(&mut data))
-        {
-            is_model |= assembly.add_chat_chunk(&event) || assembly.add_typed_event(&event);
+        } else if line.is_empty() {
+            assembly.answer.complete |= data.trim() == "[DONE]";
+            if let Ok(event) = serde_json::from_str::<Value>(&std::mem::take(&mut data)) {
+                is_model |= assembly.add_chat_chunk(&event)
+                    || assembly.add_candidates(&event)
+                    || assembly.add_typed_event(&event);
+            }
         }
     }
     is_model.then(|| assembly.finish(limit))
@@ -55,6 +58,31 @@ impl Assembly {
         true
     }
 
+    fn add_candidates(&mut self, chunk: &Value) -> bool {
+        let Some(candidates) = chunk["candidates"].as_array() else { return false };
+        set(&mut self.answer.model, &chunk["modelVersion"]);
+        for candidate in candidates {
+            if candidate["index"].as_u64() > Some(0) {
+                self.answer.cut = true;
+                continue;
+            }
+            for part in candidate["content"]["parts"].as_array().into_iter().flatten() {
+                let call = &part["functionCall"];
+                if call.is_object() {
+                    let tool =
+                        ToolCall { name: text(&call["name"]).into(), arguments: call["args"].to_string() };
+                    self.tools.insert(self.tools.len() as u64, tool);
+                } else if part["thought"] == true {
+                    self.answer.reasoning += text(&part["text"]);
+                } else {
+                    self.answer.text += text(&part["text"]);
+                }
+            }
+            set(&mut self.answer.finish_reason, &candidate["finishReason"]);
+        }
+        true
+    }
+
     fn add_typed_event(&mut self, event: &Value) -> bool {
         let delta = &event["delta"];
         match text(&event["type"]) {
@@ -84,6 +112,7 @@ impl Assembly {
                 self.answer.reasoning += text(&delta["thinking"]);
             }
             "message_delta" => set(&mut self.answer.finish_reason, &delta["stop_reason"]),
+            "message_stop" => self.answer.complete = true,
             _ => return false,
         }
         true
@@ -95,6 +124,7 @@ impl Assembly {
 
     fn finish(self, mut limit: usize) -> Answer {
         let mut answer = self.answer;
+        answer.complete |= answer.finish_reason.is_some();
         answer.cut |= self.tools.len() > MAX_TOOL_CALLS;
         answer.tool_calls = self.tools.into_values().take(MAX_TOOL_CALLS).collect();
         let tools = answer.tool_calls.iter_mut().flat_map(|tool| [&mut tool.name, &mut tool.arguments]);
@@ -138,6 +168,9 @@ mod tests {
         {"type":"content_block_start","index":2,"content_block":{"type":"tool_use","name":"f"}}
         {"type":"content_block_delta","index":2,"delta":{"partial_json":"{}"}}
         {"type":"message_delta","delta":{"stop_reason":"end"}}"#;
+    const CANDIDATES: &str = r#"{"modelVersion":"m","candidates":[{"content":{"parts":[{"text":"hm","thought":true}]}}]}
+        {"candidates":[{"content":{"parts":[{"text":"sí"},{"functionCall":{"name":"f","args":{}}}]}}]}
+        {"candidates":[{"finishReason":"end"}]}"#;
 
     #[test]
     fn each_api_gives_the_same_answer_and_shows_when_it_is_partial() {
@@ -147,14 +180,25 @@ mod tests {
             reasoning: "hm".into(),
             tool_calls: vec![ToolCall { name: "f".into(), arguments: "{}".into() }],
             finish_reason: Some("end".into()),
+            complete: true,
             cut: false,
         };
-        for events in [CHAT, RESPONSES, MESSAGES] {
+        for events in [CHAT, RESPONSES, MESSAGES, CANDIDATES] {
             let stream = format!("data: {}", events.replace('\n', "\r\n\r\nevent: e\r\ndata:"));
             assert_eq!(reassemble(&stream, 100).unwrap(), expected);
             let partial = reassemble(&stream[..stream.rfind("end").unwrap()], 2).unwrap();
-            assert_eq!((partial.text.as_str(), partial.cut, partial.finish_reason), ("s", true, None));
+            assert_eq!((partial.text.as_str(), partial.cut, partial.complete), ("s", true, false));
         }
         assert_eq!(reassemble("data: {\"type\":\"tick\"}\n\ndata: 1\n\n", 100), None);
+    }
+
+    #[test]
+    fn an_end_marker_completes_an_answer_without_a_finish_reason() {
+        for [start, end] in
+            [[r#"{"choices":[]}"#, "[DONE]"], [r#"{"type":"message_start"}"#, r#"{"type":"message_stop"}"#]]
+        {
+            let answer = reassemble(&format!("data: {start}\n\ndata: {end}\n\n"), 100).unwrap();
+            assert_eq!((answer.complete, answer.finish_reason), (true, None));
+        }
     }
 }

@@ -20,7 +20,7 @@ use super::scan::{NoState, Scan};
 use super::story::{Call, Cause, ClassStory, CommandResult, Story};
 use super::{horizon, shown, trimmed};
 use crate::protocol::calls::span::CallSpan;
-use crate::protocol::calls::transcript::Transcript;
+use crate::protocol::calls::transcript::{Transcript, Turn};
 use crate::protocol::note::{Content, HandoverNote, Note};
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::protocol::subscriptions::record::{Record, Step};
@@ -227,7 +227,7 @@ impl Effects {
         let position = story.position;
         let head = scan.facts.positions.end;
         for (verdict, decided) in self.decision.classes {
-            let RowOutcome { class, result, status } =
+            let RowOutcome { class, result, status, aborted } =
                 self.outcomes.resolve(scan, verdict, position, next < head)?;
             let transcript = self.transcripts.remove(&class);
             let lacks_calls = transcript.as_ref().is_some_and(|transcript| !transcript.is_finished());
@@ -236,12 +236,12 @@ impl Effects {
                     "The search for the records of class {class} stopped at position {next}."
                 ));
             }
-            let calls =
-                transcript.map(|transcript| transcript.calls).unwrap_or_default().into_iter().map(|call| {
-                    let (finished, encoded) = call.response.unzip();
-                    let shown = shown::call(call.id, call.request, encoded.as_deref(), &scan.facts.buffers);
-                    Call { started: Some(call.started), finished, ..shown }
-                });
+            let Turn { calls, retried_at, canceled_at } =
+                transcript.map(Transcript::finish).unwrap_or_default();
+            let calls = calls.into_iter().map(|call| {
+                let shown = shown::call(call.id, call.request, call.response.as_deref(), &scan.facts.buffers);
+                Call { started: Some(call.started), finished: call.finished, ..shown }
+            });
             let revision = status.and_then(|_| scan.source.revision(&class, position));
             let hands_over =
                 decided.as_ref().is_some_and(|decided| decided.settings.class.extensions.handover);
@@ -252,7 +252,9 @@ impl Effects {
             }
             let class_story = ClassStory {
                 revision,
-                aborted: self.outcomes.statuses.is_aborted(&class, position),
+                aborted,
+                retried_at,
+                canceled_at,
                 disputed_at: status.and(self.outcomes.dispute(&class, position)),
                 calls: shown::first_calls(story, calls),
                 class,

@@ -67,6 +67,7 @@ impl<'a> Filter<'a> {
     pub(super) fn selects_outcomes(&self, row: &Row) -> bool {
         let Some(wanted) = self.query.status.as_deref().map(status_word) else { return true };
         row.outcomes.iter().any(|outcome| match (&outcome.result, outcome.status) {
+            _ if wanted == "aborted" => outcome.aborted,
             (_, Some(status)) => status.to_string().starts_with(wanted.trim_end_matches('x')),
             (CommandResult::Ordered, _) => wanted == "ordered",
             (CommandResult::Duplicate { .. }, _) => wanted == "duplicate",
@@ -196,13 +197,20 @@ mod tests {
 
     #[test]
     fn a_status_is_valid_and_matches_in_any_case_and_with_its_reason_phrase() {
-        let outcome = RowOutcome { class: "a".into(), result: CommandResult::Applied, status: Some(402) };
-        let skipped = RowOutcome { class: "b".into(), result: CommandResult::Skipped, status: None };
+        let outcome = RowOutcome {
+            class: "a".into(),
+            result: CommandResult::Applied,
+            status: Some(402),
+            aborted: true,
+        };
+        let skipped =
+            RowOutcome { class: "b".into(), result: CommandResult::Skipped, status: None, aborted: false };
         let row = Row { outcomes: vec![outcome, skipped], ..Row::default() };
         for (typed, is_match) in [
             (" 4XX ", true),
             ("402 Payment Required", true),
             ("Skipped", true),
+            ("Aborted", true),
             ("404", false),
             ("reused ID", false),
         ] {

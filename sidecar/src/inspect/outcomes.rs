@@ -65,7 +65,7 @@ impl Outcomes {
     ) -> Result<RowOutcome, Error> {
         let Verdict { class, result, mut is_first } = verdict;
         if result != CommandResult::Ordered {
-            return Ok(RowOutcome { class, result, status: None });
+            return Ok(RowOutcome { class, result, status: None, aborted: false });
         }
         // A record's runs also span the duplicates between its commands, so a status alone proves no delivery.
         let mut status = self.statuses.get(&class, position);
@@ -80,6 +80,7 @@ impl Outcomes {
             None if is_cut && self.awaited.contains_key(&class) => CommandResult::Unknown,
             None => CommandResult::Ordered,
         };
-        Ok(RowOutcome { class, result, status })
+        let aborted = self.statuses.is_aborted(&class, position);
+        Ok(RowOutcome { class, result, status, aborted })
     }
 }

@@ -27,7 +27,7 @@ pub struct Query {
     pub path: Option<String>,
     #[serde(rename = "type")]
     pub kind: Option<String>,
-    /// In any class: a status such as `402` or `4xx`, or `ordered`, `duplicate`, `void` or `skipped`.
+    /// In any class: a status such as `402` or `4xx`, or `ordered`, `aborted`, `duplicate`, `void` or `skipped`.
     pub status: Option<String>,
     pub id: Option<String>,
     /// 50 by default, and at most 1,000.
@@ -72,6 +72,9 @@ pub struct RowOutcome {
     pub class: String,
     pub result: CommandResult,
     pub status: Option<u16>,
+    /// The application aborted its response after the status.
+    #[serde(default)]
+    pub aborted: bool,
 }
 
 /// Each message is a clause that says what to do.
@@ -109,10 +112,11 @@ impl Query {
     pub fn validate(&self) -> Result<(), Error> {
         match self.status.as_deref().map(status_word).as_deref().map(str::as_bytes) {
             None
-            | Some(b"ordered" | b"duplicate" | b"reused" | b"void" | b"skipped")
+            | Some(b"ordered" | b"aborted" | b"duplicate" | b"reused" | b"void" | b"skipped")
             | Some([b'1'..=b'5', b'x', b'x'] | [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9']) => Ok(()),
             Some(_) => Err(Error::Invalid(
-                "the status must be like 402 or 4xx, or one of ordered, duplicate, void and skipped".into(),
+                "the status must be like 402 or 4xx, or one of ordered, aborted, duplicate, void and skipped"
+                    .into(),
             )),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use decree_wire::attributes::header;
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
 use decree_wire::subscription::{CONFLICT_STATUS, UNSENT_STATUS};
@@ -110,6 +111,10 @@ pub struct ClassStory {
     pub key: Option<String>,
     /// In the order in which they began.
     pub calls: Vec<Call>,
+    /// The log times at which a further attempt at the command was decided, after a failed call.
+    pub retried_at: Vec<i64>,
+    /// The log time of its cancellation.
+    pub canceled_at: Option<i64>,
     /// The agents' digests differed at this position, which is the first that they compared from the command on.
     pub disputed_at: Option<Position>,
     /// What the agents' responses must agree on. `None` also if that is unknown.
@@ -157,12 +162,19 @@ pub struct Call {
     /// The log times of the first claim and of the response. A snapshot has neither.
     pub started: Option<i64>,
     pub finished: Option<i64>,
-    /// `None` if none is recorded.
+    /// `None` if none is recorded. Of a running stream, it is the part so far.
     pub response: Option<Response>,
     /// Set for a call to a model.
     pub usage: Option<Usage>,
     /// The command's cancellation cut or refused it.
     pub canceled: bool,
+}
+
+impl Call {
+    /// Whether the response is a stream that has not ended.
+    pub fn is_streaming(&self) -> bool {
+        self.response.is_some() && self.started.is_some() && self.finished.is_none()
+    }
 }
 
 /// What the log has of a call's request.
@@ -197,6 +209,13 @@ pub struct Response {
     pub answer: Option<Answer>,
 }
 
+impl Response {
+    /// Whether its body broke off after the status.
+    pub fn is_aborted(&self) -> bool {
+        self.headers.iter().any(|(name, _)| name == header::ABORTED)
+    }
+}
+
 /// A model's streamed answer, reassembled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -205,8 +224,9 @@ pub struct Answer {
     pub text: String,
     pub reasoning: String,
     pub tool_calls: Vec<ToolCall>,
-    /// `None` if the stream broke off.
     pub finish_reason: Option<String>,
+    /// The model has marked its end, with or without a reason.
+    pub complete: bool,
     /// Some of the answer is left out.
     pub cut: bool,
 }

@@ -8,12 +8,15 @@ use super::sidecar::status::Status;
 use crate::render::diagnosis::{Diagnosis, PROBLEMS};
 use crate::render::finding::{Finding, Level, remedy};
 
+const LOG_UNREACHABLE: &str = "LogUnreachable";
+
 /// An agent's name, and its status or why it has none.
 pub(crate) type Reported<'a> = (&'a str, &'a Result<Status, String>);
 
 /// Notes each problem that has no finding yet, and records what cannot be known. `digests` is the result of the
 /// operator's comparison, or of that of `decree dev`.
 pub(crate) fn add(diagnosis: &mut Diagnosis, agents: &[Reported<'_>], digests: Digests) {
+    diagnosis.notes.extend(stopped_writes(agents));
     let mut statuses = Vec::new();
     let mut silent = Vec::new();
     for &(name, status) in agents {
@@ -49,6 +52,20 @@ pub(crate) fn add(diagnosis: &mut Diagnosis, agents: &[Reported<'_>], digests: D
         }
         Digests::Unknown | Digests::Equal | Digests::Diverged => {}
     }
+}
+
+/// An agent stays ready without its log, so readiness does not show this.
+fn stopped_writes(agents: &[Reported<'_>]) -> Option<Finding> {
+    let lacks_log =
+        |trouble: &&Trouble| [LOG_UNREACHABLE, "WaitingForGroup"].contains(&trouble.reason.as_str());
+    let statuses = agents.iter().filter_map(|(name, status)| Some((name, status.as_ref().ok()?)));
+    let troubles = statuses.map(|(name, status)| Some((name, status.troubles.iter().find(lacks_log)?)));
+    let (name, trouble) = *troubles.collect::<Option<Vec<_>>>()?.first()?;
+    let message = format!(
+        "Writes have stopped, because no agent that responds can use the log. {name}: {}",
+        trouble.message
+    );
+    Some(Finding::failure(LOG_UNREACHABLE, message, remedy(LOG_UNREACHABLE)))
 }
 
 fn add_notes(diagnosis: &mut Diagnosis, name: &str, status: &Status) {
@@ -113,6 +130,18 @@ mod tests {
         let diagnosis = diagnose(known, &[status.clone(), status], Digests::Equal);
         assert_eq!(diagnosis.summary(), "Yes: LogUnreachable / Yes: WriteMissing / Yes: ArchiveStalled / No");
         assert_eq!((diagnosis.findings.len(), diagnosis.notes.len()), (1, 2));
+    }
+
+    #[test]
+    fn writes_have_stopped_if_every_agent_that_responds_lacks_the_log() {
+        let waiting = troubled("Active", &["WaitingForGroup"]);
+        for (others, has_stopped) in
+            [([Value::Null, Value::Null], true), ([troubled("Active", &[]), Value::Null], false)]
+        {
+            let statuses = [std::slice::from_ref(&waiting), &others].concat();
+            let notes = diagnose(vec![], &statuses, Digests::Equal).notes;
+            assert_eq!(notes.iter().any(|note| note.level == Level::Failure), has_stopped);
+        }
     }
 
     #[test]

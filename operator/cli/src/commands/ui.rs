@@ -19,15 +19,15 @@ use crate::util::signals::signaled;
 /// - `/` shows each engine's health, and what to do about its problems. With more than 10 engines, it takes
 ///   `offset`.
 /// - `/engine` shows each agent's place in the log, the leader, revisions, snapshots, backlogs and plots.
-/// - `/commands` lists the commands, newest first. It takes `id`, `path`, `type`, `status`, `since`, `until`
-///   and `before`.
+/// - `/commands` lists the commands, newest first. It takes `id`, `path`, `type`, `status`, `since`, `until`,
+///   and the positions `before` or `from`.
 /// - `/command` shows what `decree explain` prints, as a timeline. It takes `position`, or `id` with an
 ///   optional `source`.
 /// - `/divergence` shows the first differing command, and the responses side by side.
 /// - `/events` lists the subscriptions' waiting and refused events. It takes an optional `subscription`.
 ///
-/// Press `/` to search for an ID or a position. Times are in UTC, and JSON fields are sorted. A visible page
-/// refreshes every 2 seconds. If the engine responds slowly, it waits longer, up to a minute.
+/// Press `/` to search for an ID, or else a position. Times are in UTC, and JSON fields are sorted. A visible
+/// page refreshes every second. If it is older, because you select text or the engine is slow, it shows its age.
 ///
 /// Plots cover up to five minutes while the overview is visible. They show the busiest ready agent's rate, and
 /// the mean of `decree_propose_seconds`.

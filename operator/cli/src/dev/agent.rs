@@ -46,6 +46,10 @@ pub(super) struct Agent {
     pub(super) revision: RefCell<Option<String>>,
     /// The first command to which this copy and another responded differently, unless their digests were equal since.
     pub(super) diverged_at: Cell<Option<u64>>,
+    /// The position of the class's first differing state check, unless the checks were equal since.
+    pub(super) state_diverged_at: Cell<Option<u64>>,
+    /// Where the responses to that check differ, such as "field /count".
+    pub(super) state_difference: RefCell<Option<String>>,
     #[serde(skip)]
     pub(super) duty: Cell<Duty>,
     /// What a candidate's application did, such as "exited with status 1".
@@ -120,6 +124,8 @@ impl Agent {
                 sidecar_pid: Cell::default(),
                 revision: RefCell::default(),
                 diverged_at: Cell::default(),
+                state_diverged_at: Cell::default(),
+                state_difference: RefCell::default(),
                 duty: Cell::new(Duty::Copy),
                 failure: RefCell::default(),
                 has_applied_commands: Cell::new(false),

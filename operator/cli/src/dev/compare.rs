@@ -51,6 +51,11 @@ pub(super) async fn run(
     std::future::pending().await
 }
 
+/// The position at which two copies' last state checks differ.
+pub(super) fn differing_state_check(agents: &[Agent], statuses: &Statuses) -> Option<u64> {
+    state::first_difference(agents, statuses).map(|[(_, state), _]| state.position.0)
+}
+
 /// Compares the state checks. After each resync, it starts over, and lets every kind of difference be reported again.
 async fn compare_states(
     agents: &[Agent],

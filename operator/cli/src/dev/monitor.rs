@@ -68,7 +68,10 @@ pub(super) async fn run(
         save_progress(state, progress);
         let pids = agents.iter().flat_map(|agent| [agent.sidecar_pid.get(), agent.application_pid.get()]);
         let pids: Vec<_> = pids.chain(upstreams.iter().map(|upstream| upstream.pid.get())).collect();
-        let current = (pids, agents.iter().map(|agent| agent.diverged_at.get()).collect::<Vec<_>>());
+        let differences = agents.iter().map(|agent| {
+            (agent.diverged_at.get(), agent.state_diverged_at.get(), agent.state_difference.borrow().clone())
+        });
+        let current = (pids, differences.collect::<Vec<_>>());
         if current != listed {
             listed = current;
             state
@@ -249,6 +252,14 @@ fn update_differences(class: &Class<'_>, statuses: &Statuses) {
         let state = replica.and_then(|replica| replica.state_check.as_ref());
         digests.push(digest.map(|digest| (digest.position.0, digest.hash.as_str())));
         states.push(state.map(|state| (state.position.0, state.hash.as_str())));
+    }
+    let checked = compare::differing_state_check(&class.agents, statuses);
+    for agent in class.agents.iter() {
+        if differ(&states) == Some(false) {
+            agent.state_diverged_at.take();
+            agent.state_difference.take();
+        }
+        agent.state_diverged_at.set(agent.state_diverged_at.get().or(checked));
     }
     for (compared, hashes) in [(Compared::Digests, digests), (Compared::StateChecks, states)] {
         if let Some(is_different) = differ(&hashes) {

@@ -101,10 +101,13 @@ impl Parameters {
 
     pub(super) fn query(&self) -> Result<Query, String> {
         let text = |name: &str| self.get(name).map(str::to_owned);
+        let from = self.number("from")?.map(Position);
         let query = Query {
             before: self.number("before")?.map(Position),
-            since: self.time("since")?,
-            until: self.time("until")?,
+            from,
+            oldest_first: from.is_some(),
+            since: self.second("since")?.map(|second| second * 1000),
+            until: self.second("until")?.map(|second| second * 1000 + 999),
             path: text("path"),
             kind: text("type"),
             status: text("status"),
@@ -115,13 +118,19 @@ impl Parameters {
         Ok(query)
     }
 
+    /// The time in the only notation that a form's field accepts.
+    pub(super) fn field_time(&self, name: &str) -> Option<String> {
+        let time = jiff::Timestamp::from_second(self.second(name).ok()??).ok()?;
+        Some(time.strftime("%Y-%m-%dT%H:%M:%S").to_string())
+    }
+
     /// Without an offset, as a form sends it, a time is in UTC.
-    fn time(&self, name: &str) -> Result<Option<i64>, String> {
+    fn second(&self, name: &str) -> Result<Option<i64>, String> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let time =
             text.parse::<jiff::Timestamp>().or_else(|_| Offset::UTC.to_timestamp(text.parse::<DateTime>()?));
         let time = time.map_err(|_| format!("`{name}` must be a time such as 2026-12-27T09:30."))?;
-        Ok(Some(time.as_millisecond()))
+        Ok(Some(time.as_second()))
     }
 }
 
@@ -140,6 +149,11 @@ mod tests {
         assert_eq!(next.engine().unwrap().to_string(), "a/b");
         for invalid in ["before=-1", "until=soon", "status=fine"] {
             assert!(Parameters::parse(invalid).query().is_err(), "{invalid}");
+        }
+        for typed in ["1970-01-01 00:01:02.345", "1970-01-01T00:01:02Z", "1970-01-01T02:01:02%2B02:00"] {
+            let range = Parameters::parse(&format!("until={typed}"));
+            assert_eq!(range.field_time("until").unwrap(), "1970-01-01T00:01:02");
+            assert_eq!(range.query().unwrap().until, Some(62_999));
         }
         assert_eq!(Parameters::parse("engine=a/../b").engine(), None);
     }

@@ -131,27 +131,38 @@ impl Site {
         };
         let engine = self.engine(name).await?;
         let page = Box::pin(engine.page(&query)).await?;
-        Ok(commands::render(name, parameters, &page))
+        Ok(commands::render(name, parameters, &query, &page))
     }
 
     async fn list_events(&self, name: &EngineName, parameters: &Parameters) -> Result<Content> {
         let engine = self.engine(name).await?;
-        let subscriptions = engine.subscription_names(parameters.get("subscription"))?;
+        if engine.export.is_some() {
+            return Ok(events::render_none("An export sends no events."));
+        }
+        if engine.reported_subscriptions()?.is_empty() {
+            return Ok(events::render_none("To send events, add a subscription to `spec.subscriptions`."));
+        }
+        let subscriptions = match engine.subscription_names(parameters.get("subscription")) {
+            Ok(subscriptions) => subscriptions,
+            Err(error) => {
+                return Ok(Content::error(StatusCode::NOT_FOUND, "No such subscription", &error.to_string()));
+            }
+        };
         Ok(events::render(name, &Box::pin(engine.event_lists(&subscriptions)).await?))
     }
 
     async fn explain(&self, name: &EngineName, parameters: &Parameters) -> Result<Content> {
         let engine = self.engine(name).await?;
         let found = match (parameters.get("search"), parameters.lookup()) {
-            (Some(text), _) => Box::pin(engine.find(text)).await,
-            (None, Ok(lookup)) => Box::pin(engine.explain(&lookup)).await,
+            (Some(text), _) => Box::pin(engine.search(text)).await,
+            (None, Ok(lookup)) => Box::pin(engine.explain(&lookup)).await.map(|found| (found, None)),
             (None, Err(why)) => return Ok(Content::error(StatusCode::BAD_REQUEST, "Invalid search", &why)),
         };
         match found {
             Err(error) if is_not_found(&error) => {
                 Ok(Content::error(StatusCode::NOT_FOUND, "No such command", &format!("{error:#}")))
             }
-            found => Ok(command::render(name, &self.shown(found?))),
+            found => found.map(|(explanation, other)| command::render(name, &self.shown(explanation), other)),
         }
     }
 

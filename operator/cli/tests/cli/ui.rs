@@ -26,6 +26,8 @@ fn every_view_is_served_and_shows_a_command_only_as_text() {
         ("command", "id=first", 200, "&lt;img header&gt;"),
         ("command", "search=%3Cimg", 404, "No such command"),
         ("divergence", "", 200, "No divergence is known"),
+        ("events", "", 200, "No subscriptions"),
+        ("commands", "from=0", 200, "POST /a&amp;b"),
         ("other", "", 404, "No such page"),
     ] {
         let mut response = client().get(format!("{base}{view}?engine={engine}&{query}")).call().unwrap();

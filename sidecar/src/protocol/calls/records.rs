@@ -71,7 +71,7 @@ pub(crate) struct OpenStream {
 }
 
 impl OpenStream {
-    fn encode(&self, end: StreamEnd) -> Bytes {
+    pub(super) fn encode(&self, end: StreamEnd) -> Bytes {
         encode_stream(&self.head, &self.body, end)
     }
 }

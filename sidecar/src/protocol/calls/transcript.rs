@@ -1,4 +1,4 @@
-//! Lists one command's recorded calls, by the rules that a replica follows. No I/O.
+//! Lists one command's recorded calls, retries and cancellation, by the rules that a replica follows. No I/O.
 
 use bytes::Bytes;
 use decree_wire::entry::{Body, Entry};
@@ -8,6 +8,7 @@ use super::ledger::Ledger;
 use super::records::Lookup;
 use super::retry;
 use super::span::CallSpan;
+use super::stream::StreamEnd;
 use crate::protocol::call_request::summary::RequestSummary;
 use crate::protocol::note::{CallId, Content, Note};
 use crate::util::buffer::BufferPool;
@@ -18,8 +19,19 @@ pub(crate) struct LoggedCall {
     pub(crate) request: Option<RequestSummary>,
     /// The log time of its first note.
     pub(crate) started: i64,
-    /// The log time at which the response was complete, and its encoding.
-    pub(crate) response: Option<(i64, Bytes)>,
+    /// The log time at which the response was complete.
+    pub(crate) finished: Option<i64>,
+    /// The encoded response, or the part of a stream so far.
+    pub(crate) response: Option<Bytes>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Turn {
+    /// In the order in which they began.
+    pub(crate) calls: Vec<LoggedCall>,
+    /// The log times of the decisions to retry.
+    pub(crate) retried_at: Vec<i64>,
+    pub(crate) canceled_at: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -28,15 +40,14 @@ pub(crate) struct Transcript {
     command: Position,
     span: CallSpan,
     ledger: Ledger,
-    /// In the order in which they began.
-    pub(crate) calls: Vec<LoggedCall>,
+    turn: Turn,
 }
 
 impl Transcript {
     pub(crate) fn new(class: String, command: Position, span: CallSpan, buffers: BufferPool) -> Self {
         let mut ledger = Ledger::new(buffers);
         ledger.pin(command);
-        Self { class, command, span, ledger, calls: Vec::new() }
+        Self { class, command, span, ledger, turn: Turn::default() }
     }
 
     /// Whether the command can make no more calls.
@@ -57,16 +68,34 @@ impl Transcript {
             && !retry::is_decision(&note.id)
             // The claim of a replica whose calls differ does not count.
             && (note.basis.is_none() || records.claim(&note.id).is_some())
-            && self.calls.iter().all(|call| call.id != note.id)
+            && self.turn.calls.iter().all(|call| call.id != note.id)
         {
             let request = note.request.map(|request| *request);
-            self.calls.push(LoggedCall { id: note.id, request, started: entry.log_time, response: None });
+            let call =
+                LoggedCall { id: note.id, request, started: entry.log_time, finished: None, response: None };
+            self.turn.calls.push(call);
+        }
+        if records.has_response(&retry::decision_id(self.turn.retried_at.len() as u32)) {
+            self.turn.retried_at.push(entry.log_time);
+        }
+        if records.is_canceled {
+            self.turn.canceled_at.get_or_insert(entry.log_time);
         }
         // A stream also ends with a batch, or with its command.
-        for call in self.calls.iter_mut().filter(|call| call.response.is_none()) {
+        for call in self.turn.calls.iter_mut().filter(|call| call.response.is_none()) {
             if let Lookup::Response(encoded) = records.look_up(&call.id, self.span) {
-                call.response = Some((entry.log_time, encoded));
+                call.finished = Some(entry.log_time);
+                call.response = Some(encoded);
             }
         }
+    }
+
+    pub(crate) fn finish(mut self) -> Turn {
+        let records = self.ledger.records(self.command);
+        for call in self.turn.calls.iter_mut().filter(|call| call.response.is_none()) {
+            let stream = records.and_then(|records| records.stream(&call.id));
+            call.response = stream.map(|stream| stream.encode(StreamEnd::Abandoned));
+        }
+        self.turn
     }
 }

@@ -113,12 +113,12 @@ impl Entry {
 
     /// Where an agent's API has the state of this command or event.
     pub(crate) fn lookup_path(&self) -> String {
-        let encode = |text: &Option<String>| {
-            utf8_percent_encode(text.as_deref().unwrap_or_default(), NON_ALPHANUMERIC).to_string()
-        };
         match self.subscription() {
-            Some(_) => format!("/v1/commands/{}?source=", self.position),
-            None => format!("/v1/commands/{}?source={}", encode(&self.id), encode(&self.source)),
+            Some(_) => command_path(&self.position.to_string(), ""),
+            None => command_path(
+                self.id.as_deref().unwrap_or_default(),
+                self.source.as_deref().unwrap_or_default(),
+            ),
         }
     }
 
@@ -244,6 +244,12 @@ impl Entries {
             self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
     }
+}
+
+/// Where an agent's API has the state of a command.
+pub(crate) fn command_path(id: &str, source: &str) -> String {
+    let [id, source] = [id, source].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+    format!("/v1/commands/{id}?source={source}")
 }
 
 #[cfg(test)]

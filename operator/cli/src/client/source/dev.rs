@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::Digests;
 use decree_operator::model::subscriptions;
+use decree_wire::file_state;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::EngineName;
 use decree_wire::subscription::SubscriptionReport;
@@ -23,6 +24,8 @@ use crate::render::diagnosis::Diagnosis;
 use crate::render::finding::{Finding, details, remedy};
 use crate::util::input::read_json;
 use crate::util::output::resync_command;
+
+mod advice;
 
 /// A part of `decree.json`.
 #[derive(Deserialize)]
@@ -41,6 +44,8 @@ struct Listed {
     api: SocketAddr,
     health: SocketAddr,
     diverged_at: Option<u64>,
+    state_diverged_at: Option<u64>,
+    state_difference: Option<String>,
 }
 
 fn saved(root: &Path) -> Result<Saved> {
@@ -96,6 +101,11 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
     let mut diagnosis = Diagnosis::from(findings);
     let reported: Vec<_> = agents.iter().map(|agent| (agent.name.as_str(), &agent.status)).collect();
     troubles::add(&mut diagnosis, &reported, digests);
+    for finding in diagnosis.findings.iter_mut().chain(&mut diagnosis.notes) {
+        if finding.fix == Some(remedy(finding.reason())) {
+            finding.fix = Some(advice::remedy(finding.reason()));
+        }
+    }
     Ok(Engine {
         name: name.clone(),
         backend: "Raft",
@@ -155,7 +165,20 @@ fn divergence(root: &Path, class: &str, listed: &[Listed], agents: &[Agent]) -> 
     let what = match (first, state) {
         (Some(position), _) => format!("responded differently to the command at position {position}"),
         (None, Some(state)) => {
-            format!("hold different state (GET {}) at position {}", state.path, state.position)
+            let own = || listed.iter().filter(|agent| agent.class == class);
+            let checks = own().filter_map(|agent| agent.state_diverged_at);
+            let position =
+                checks.filter(|position| Some(*position) > repaired).min().unwrap_or(state.position.0);
+            if state.path == file_state::VOLUME {
+                let same_position = states().filter(|other| other.position == state.position);
+                let hashes: Vec<_> = same_position.map(|other| other.hash.as_str()).collect();
+                let parts = file_state::describe(&file_state::differing_parts(&hashes));
+                format!("hold different data ({parts}) at position {position}")
+            } else {
+                let place = own().find_map(|agent| agent.state_difference.as_ref());
+                let place = place.map(|place| format!(", first in {place}")).unwrap_or_default();
+                format!("hold different state (GET {}) at position {position}{place}", state.path)
+            }
         }
         (None, None) if compare_digests(members()) == Digests::Diverged => "have different digests".into(),
         (None, None) => return None,
@@ -197,8 +220,9 @@ fn agent_findings(agents: &[Agent]) -> Vec<Finding> {
     let ready = active.iter().filter(|agent| agent.ready).count();
     let summary = format!("{ready} of {} agents are ready.", active.len());
     let fix = "See the output of decree dev.";
+    let has_ready = |agent: &&Agent| active.iter().any(|other| other.ready && other.class == agent.class);
     findings.push(match ready {
-        0 => Finding::failure("AgentsNotReady", summary, fix),
+        _ if ready == 0 || !active.iter().all(has_ready) => Finding::failure("AgentsNotReady", summary, fix),
         _ if ready < active.len() => Finding::warning("AgentsNotReady", summary, fix),
         _ => Finding::ok(summary),
     });

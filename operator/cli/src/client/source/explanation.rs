@@ -2,15 +2,16 @@
 
 use anyhow::Result;
 use decree_crds::engine::status::Digests;
-use decree_sidecar::inspect::{ClassStory, CommandResult, Lookup, Response, Story};
+use decree_sidecar::inspect::{ClassStory, CommandResult, Lookup, Query, Request, Response, Story};
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
 use futures::StreamExt;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::agent::{Agent, compare_digests};
 use super::engine::{DIVERGED, Engine};
 use super::history::is_not_found;
+use crate::client::sidecar::entry::command_path;
 use crate::client::sidecar::status::named_command;
 use crate::render::compare::difference::between;
 use crate::render::compare::response::Response as Compared;
@@ -43,6 +44,9 @@ pub(crate) struct AgentResponse {
     /// The status, and the body without its ignored fields.
     #[serde(skip)]
     pub(crate) compared: Option<Compared>,
+    /// Only the start of the body is compared.
+    #[serde(skip)]
+    pub(crate) is_cut: bool,
     /// Why there is no response.
     pub(crate) missing: Option<String>,
 }
@@ -50,7 +54,9 @@ pub(crate) struct AgentResponse {
 #[derive(Debug)]
 pub(crate) struct Divergence {
     pub(crate) message: String,
-    /// The first differing command. `None` if only states or digests are known to differ, or the command is gone.
+    /// The position of the state check that differs, if no response is known to.
+    pub(crate) state_check: Option<Position>,
+    /// The first differing command, or the last before the state check. `None` if it is unknown or gone.
     pub(crate) command: Option<Explanation>,
 }
 
@@ -79,7 +85,7 @@ impl Engine {
                     | CommandResult::Unknown
             );
             if may_have_applied && !agents.is_empty() {
-                responses.push(Box::pin(class_responses(class, &agents, story.position)).await);
+                responses.push(Box::pin(class_responses(class, &agents, &story)).await);
                 resyncs.extend(later_resync(&class.class, &agents, story.position));
             }
         }
@@ -99,21 +105,49 @@ impl Engine {
         }
     }
 
+    /// Takes `text` as an ID first. Also returns the position that it names, if that is another command's.
+    pub(crate) async fn search(&self, text: &str) -> Result<(Explanation, Option<Position>)> {
+        let by_id = self.explain(&Lookup { id: Some(text.into()), ..Lookup::default() }).await;
+        let Ok(position) = text.parse().map(Position) else { return Ok((by_id?, None)) };
+        let by_position = Lookup { position: Some(position), ..Lookup::default() };
+        let found = match by_id {
+            Err(error) if is_not_found(&error) => return Ok((self.explain(&by_position).await?, None)),
+            found => found?,
+        };
+        let is_other = found.story.position != position
+            && Box::pin(self.story(&by_position)).await.is_ok_and(|story| story.request.is_some());
+        Ok((found, is_other.then_some(position)))
+    }
+
     /// The divergence that the operator or `decree dev` has found, if any.
     pub(crate) async fn divergence(&self) -> Result<Option<Divergence>> {
         let Some(finding) = self.diagnosis.findings.iter().find(|finding| finding.reason() == DIVERGED)
         else {
             return Ok(None);
         };
-        let mut divergence = Divergence { message: finding.message.clone(), command: None };
-        if let Some(position) = named_command(&finding.message) {
-            match self.explain(&Lookup { position: Some(Position(position)), ..Lookup::default() }).await {
+        let state_check = named_state_check(&finding.message).map(Position);
+        let mut divergence = Divergence { message: finding.message.clone(), state_check, command: None };
+        let position = match state_check {
+            Some(checked) => {
+                let last = Query { before: Some(checked.next()), limit: Some(1), ..Query::default() };
+                Box::pin(self.page(&last)).await?.commands.first().map(|row| row.position)
+            }
+            None => named_command(&finding.message).map(Position),
+        };
+        if position.is_some() {
+            match self.explain(&Lookup { position, ..Lookup::default() }).await {
                 Err(error) if is_not_found(&error) => {}
                 command => divergence.command = Some(command?),
             }
         }
         Ok(Some(divergence))
     }
+}
+
+/// The position of the differing state check that a message names.
+fn named_state_check(message: &str) -> Option<u64> {
+    let (_, rest) = message.split_once(" hold different ")?.1.split_once(") at position ")?;
+    rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok()
 }
 
 /// A note about the class's last resync, if that came after `position`.
@@ -130,9 +164,15 @@ fn later_resync(class: &str, agents: &[&Agent], position: Position) -> Option<St
     })
 }
 
-async fn class_responses(class: &ClassStory, agents: &[&Agent], position: Position) -> ClassResponses {
+async fn class_responses(class: &ClassStory, agents: &[&Agent], story: &Story) -> ClassResponses {
+    let position = story.position;
     let queries = agents.iter().map(|agent| async move {
-        AgentResponse::new(&agent.name, kept_response(agent, position).await, class)
+        let kept = kept_response(agent, position).await;
+        let whole = match (&kept, &story.request) {
+            (Ok(response), Some(request)) if response.body.cut => whole_body(agent, request, position).await,
+            _ => None,
+        };
+        AgentResponse::new(&agent.name, kept, whole, class)
     });
     let responses: Vec<_> = futures::stream::iter(queries).buffered(CONCURRENT_QUERIES).collect().await;
     let passed = agents
@@ -153,24 +193,46 @@ async fn kept_response(agent: &Agent, position: Position) -> Result<Response, St
     }
 }
 
+/// The body that [`kept_response`] cuts. `None` unless it is text that the agent has stored whole.
+async fn whole_body(agent: &Agent, request: &Request, position: Position) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Stored {
+        position: Position,
+        outcome: Outcome,
+    }
+    #[derive(Deserialize)]
+    struct Outcome {
+        data: String,
+    }
+    let stored: Stored = agent.get(&command_path(&request.id, &request.source)).await.ok()?;
+    (stored.position == position && !stored.outcome.data.is_empty()).then_some(stored.outcome.data)
+}
+
 impl AgentResponse {
-    fn new(agent: &str, kept: Result<Response, String>, class: &ClassStory) -> Self {
+    fn new(agent: &str, kept: Result<Response, String>, whole: Option<String>, class: &ClassStory) -> Self {
+        let is_cut = whole.is_none() && kept.as_ref().is_ok_and(|response| response.body.cut);
         let compared = kept.as_ref().ok().map(|Response { status, headers, body, .. }| {
-            let whole = Compared {
+            let response = Compared {
                 status: *status,
                 headers: headers.clone(),
-                data: body.text.clone(),
+                data: whole.unwrap_or_else(|| body.text.clone()),
                 omitted_bytes: None,
             };
-            Compared { headers: Vec::new(), ..whole.without(&class.ignored) }
+            Compared { headers: Vec::new(), ..response.without(&class.ignored) }
         });
-        Self { agent: agent.into(), compared, missing: kept.as_ref().err().cloned(), response: kept.ok() }
+        Self {
+            agent: agent.into(),
+            compared,
+            is_cut,
+            missing: kept.as_ref().err().cloned(),
+            response: kept.ok(),
+        }
     }
 }
 
 /// `later` compares the digests after the command. It decides where the responses are gone or cut.
 fn compare(class: &ClassStory, agents: Vec<AgentResponse>, later: Digests) -> ClassResponses {
-    let is_cut = agents.iter().flat_map(|agent| &agent.response).any(|response| response.body.cut);
+    let is_cut = agents.iter().any(|agent| agent.is_cut);
     let mut compared: Vec<_> = agents.iter().filter_map(|agent| agent.compared.clone()).collect();
     match class.digest {
         DigestOf::None => compared.clear(),
@@ -201,6 +263,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_state_checks_position_is_read_from_the_message() {
+        let messages = [
+            "Agents of class a hold different state (GET /state) at position 12, first in field /n. Resync.",
+            "Agents of class a hold different data (table t of app.db) at position 7: a-0",
+            "Agents of class a responded differently to the command at position 3.",
+        ];
+        assert_eq!(messages.map(named_state_check), [Some(12), Some(7), None]);
+    }
+
+    #[test]
     fn agents_agree_only_on_evidence_and_differ_only_in_what_the_digest_covers() {
         let large = "x".repeat(1 << 20);
         let large = large.as_str();
@@ -216,8 +288,9 @@ mod tests {
             (DigestOf::Outcome, vec![], Digests::Equal, Digests::Equal),
         ] {
             let class = ClassStory { digest, ignored: vec!["/took".into()], ..ClassStory::default() };
-            let kept =
-                |body: &str| AgentResponse::new("a", Ok(Response::new(200, &[], body.as_bytes())), &class);
+            let kept = |body: &str| {
+                AgentResponse::new("a", Ok(Response::new(200, &[], body.as_bytes())), None, &class)
+            };
             let found = compare(&class, bodies.into_iter().map(kept).collect(), later);
             assert_eq!(found.agreement, expected, "{digest:?}, {later:?}");
         }

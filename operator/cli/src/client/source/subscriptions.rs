@@ -20,13 +20,18 @@ pub(crate) struct Accepted {
 }
 
 impl Engine {
-    /// The subscriptions that the agents report, or only `wanted`. Fails if that leaves none.
-    pub(crate) fn subscription_names(&self, wanted: Option<&str>) -> Result<Vec<String>> {
-        ensure!(self.export.is_none(), "an export sends no events. Name a running engine.");
+    /// Fails if no agent responds.
+    pub(crate) fn reported_subscriptions(&self) -> Result<Vec<String>> {
         self.furthest()?;
         let reports = self.ranked().into_iter().flat_map(|(_, status)| &status.subscriptions);
         let names: BTreeSet<_> = reports.map(|report| report.name.clone()).collect();
-        let names = Vec::from_iter(names);
+        Ok(Vec::from_iter(names))
+    }
+
+    /// The subscriptions that the agents report, or only `wanted`. Fails if that leaves none.
+    pub(crate) fn subscription_names(&self, wanted: Option<&str>) -> Result<Vec<String>> {
+        ensure!(self.export.is_none(), "an export sends no events. Name a running engine.");
+        let names = self.reported_subscriptions()?;
         ensure!(!names.is_empty(), "no agent reports a subscription. Add one to spec.subscriptions.");
         let Some(wanted) = wanted else { return Ok(names) };
         ensure!(

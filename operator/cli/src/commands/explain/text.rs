@@ -150,6 +150,12 @@ impl Text {
         for (call, number) in class.calls.iter().zip(1..) {
             self.call(number, call);
         }
+        for time in &class.retried_at {
+            self.line(1, &format!("Retried at {}", format_time(*time)));
+        }
+        if let Some(time) = class.canceled_at {
+            self.line(1, &format!("Canceled at {}", format_time(time)));
+        }
         if let Some(position) = class.disputed_at {
             self.line(1, &format!("The log records differing digests at position {position}."));
         }
@@ -165,8 +171,12 @@ impl Text {
             None => format!("Call {number} (request hash {hash}{duration})"),
         };
         let status = call.response.as_ref().map(|response| format!("status {}", response.status));
-        let canceled = if call.canceled { ", canceled" } else { "" };
-        self.line(1, &format!("{title}: {}{canceled}", status.as_deref().unwrap_or("no response recorded")));
+        let end = match (call.canceled, call.is_streaming()) {
+            (true, _) => ", canceled",
+            (false, true) => ", still streaming",
+            (false, false) => "",
+        };
+        self.line(1, &format!("{title}: {}{end}", status.as_deref().unwrap_or("no response recorded")));
         if let Some(upstream) = call.request.as_ref().and_then(|request| request.upstream.as_ref()) {
             self.line(2, &format!("Upstream: {upstream}"));
         }
@@ -234,7 +244,11 @@ impl Text {
             self.quote(2, &answer.reasoning);
         }
         let model = answer.model.as_deref().unwrap_or("the model");
-        let end = answer.finish_reason.as_deref().unwrap_or("unfinished");
+        let end = answer.finish_reason.as_deref().unwrap_or(if answer.complete {
+            "complete"
+        } else {
+            "unfinished"
+        });
         let cut = if answer.cut { ", cut" } else { "" };
         self.line(2, &format!("Streamed answer of {model} ({end}{cut}):"));
         self.quote(2, &answer.text);

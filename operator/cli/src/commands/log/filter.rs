@@ -27,7 +27,7 @@ pub(super) struct Filter {
     /// Only commands with this CloudEvents type
     #[arg(long = "type", value_name = "TYPE", conflicts_with = "all")]
     kind: Option<String>,
-    /// Only commands with this outcome in some class: 402, 4xx, ordered, duplicate, void or skipped
+    /// Only commands with this outcome in some class: 402, 4xx, ordered, aborted, duplicate, void or skipped
     // A followed command has no outcome yet when it is read.
     #[arg(long, value_parser = status, conflicts_with_all = ["all", "follow"])]
     status: Option<String>,

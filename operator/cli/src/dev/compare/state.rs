@@ -63,6 +63,9 @@ pub(super) async fn run(
     match sample {
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
             let first = finding.differences[0].place.clone();
+            for agent in agents {
+                agent.state_difference.replace(Some(excerpt(&first.to_string(), PLACE_LENGTH)));
+            }
             let ignored = class.extensions.digest_ignore.concat();
             finding.responses =
                 finding.responses.into_iter().map(|response| response.without(&ignored)).collect();

@@ -12,13 +12,18 @@ use super::labels::{agreement, outcome, request_line, time};
 use super::layout::Content;
 use super::{divergence, message};
 use crate::client::source::{ClassResponses, Explanation};
-use crate::render::html::{Tone, badge, fact, prose, status_badge};
+use crate::render::html::{Tone, badge, fact, prose};
 use crate::ui::route::command_link;
 
 /// A command this recent may still get outcomes and events.
 const RECENT_MS: i64 = 60_000;
 
-pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> Content {
+/// `other` is a further match of a search.
+pub(in crate::ui) fn render(
+    engine: &EngineName,
+    explanation: &Explanation,
+    other: Option<Position>,
+) -> Content {
     let story = &explanation.story;
     let title = format!("Position {}", story.position);
     let heading = story
@@ -32,7 +37,7 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
         div.row {
             h1 { (heading.as_ref().unwrap_or(&title)) }
             @for class in &receiving {
-                @let (tone, text) = outcome(&class.result, class.status);
+                @let (tone, text) = outcome(&class.result, class.status, class.aborted);
                 (badge(tone, format!("{}: {text}", class.class)))
             }
             @if story.imported { (badge(Tone::Neutral, "Imported")) }
@@ -44,13 +49,14 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
             @if let Some(trace) = &story.trace_id { (fact("Trace", html! { code { (trace) } })) }
             @if !filtered.is_empty() { (fact("Not received by", filtered.join(", "))) }
         }
+        @if let Some(position) = other { p.notice.info { "Your search also matches " (link(engine, position)) "." } }
         @for note in &story.notes { p.notice.neutral { (prose(note)) } }
         ol.timeline {
             @if let Some(cause) = &story.cause { (cause_step(engine, cause)) }
             @if let Some(request) = &story.request { (request_step(request)) }
             @if !story.enrichment.is_empty() { (enrichment_step(&story.enrichment)) }
             @for class in &receiving {
-                @for call in &class.calls { (call_step(&class.class, call)) }
+                @for step in turn_steps(class) { (step) }
                 (outcome_step(engine, class, explanation.responses.iter().find(|kept| kept.class == class.class)))
             }
             @for event in &story.events { (event_step(engine, event)) }
@@ -111,14 +117,56 @@ fn enrichment_step(values: &[AddedValue]) -> Markup {
     step(Tone::Info, "Enrichment", html! { span.muted { "Added before the command was ordered" } }, content)
 }
 
-fn call_step(class: &str, call: &Call) -> Markup {
+/// The calls, retries and cancellation, in the order of their log times.
+fn turn_steps(class: &ClassStory) -> Vec<Markup> {
+    let incident = |tone: Tone, title: &str, logged: i64, text: &str| {
+        let title = format!("{title} in {}", class.class);
+        (
+            Some(logged),
+            step(tone, &title, html! { span.muted.end { (time(logged)) } }, html! { p { (text) } }),
+        )
+    };
+    let retries = class.retried_at.iter().map(|logged| {
+        incident(
+            Tone::Warning,
+            "Retry",
+            *logged,
+            "The command is delivered again, and repeats its failed calls.",
+        )
+    });
+    let cancellation = class.canceled_at.map(|logged| {
+        incident(
+            Tone::Neutral,
+            "Cancellation",
+            logged,
+            "Open calls to models are cut, and later calls are refused.",
+        )
+    });
+    let calls = class.calls.iter().map(|call| (call.started, call_step(class, call)));
+    let mut steps: Vec<_> = retries.chain(cancellation).chain(calls).collect();
+    steps.sort_by_key(|(logged, _)| *logged);
+    steps.into_iter().map(|(_, step)| step).collect()
+}
+
+/// A stream's status says nothing about its end.
+fn call_state(class: &ClassStory, call: &Call) -> (Tone, String) {
+    match &call.response {
+        _ if call.canceled => (Tone::Neutral, "canceled".into()),
+        Some(_) if call.is_streaming() => (Tone::Info, "streaming".into()),
+        Some(response) => outcome(&CommandResult::Applied, Some(response.status), response.is_aborted()),
+        None if class.result == CommandResult::Ordered => (Tone::Info, "waiting".into()),
+        None => (Tone::Neutral, "no response".into()),
+    }
+}
+
+fn call_step(class: &ClassStory, call: &Call) -> Markup {
+    let (tone, state) = call_state(class, call);
     let labels = html! {
         @if let Some(request) = &call.request {
             code { (request.line()) }
             @if let Some(upstream) = &request.upstream { span.muted { "upstream " (upstream) } }
         }
-        @if let Some(response) = &call.response { (status_badge(response.status)) }
-        @if call.canceled { (badge(Tone::Neutral, "Canceled")) }
+        (badge(tone, state))
         @if let Some(usage) = &call.usage { span.muted { (usage.to_string()) } }
         @if let Some((started, finished)) = call.started.zip(call.finished) {
             span.muted { (finished.saturating_sub(started)) " ms" }
@@ -130,21 +178,19 @@ fn call_step(class: &str, call: &Call) -> Markup {
             p.muted { "Prompt" }
             pre { (prompt.text) }
         }
-        @if let Some(response) = &call.response { (message::response(response)) } @else { p { "No response is recorded." } }
+        @if let Some(response) = &call.response { (message::response(response, call.is_streaming())) }
         p.muted {
             "Request hash " code { (call.request_hash) }
             @if call.occurrence > 0 { ", repetition " (call.occurrence) }
         }
     };
-    let tone = call.response.as_ref().map_or(Tone::Neutral, |response| Tone::of_status(response.status));
-    step(tone, &format!("Recorded call by {class}"), labels, content)
+    step(tone, &format!("Recorded call by {}", class.class), labels, content)
 }
 
 fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&ClassResponses>) -> Markup {
-    let (tone, text) = outcome(&class.result, class.status);
+    let (tone, text) = outcome(&class.result, class.status, class.aborted);
     let labels = html! {
         (badge(tone, text))
-        @if class.aborted { (badge(Tone::Bad, "Response aborted")) }
         @if let Some(responses) = responses { (agreement(responses.agreement)) }
         @if let Some(revision) = &class.revision { span.muted { "Revision " code { (revision) } } }
         @if let Some(key) = &class.key { span.muted { "Key " code { (key) } } }
@@ -152,6 +198,7 @@ fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&Clas
     let content = html! {
         @match &class.result {
             CommandResult::Applied => {},
+            CommandResult::Ordered => { p { "No outcome is recorded. The command is running, or waits for an earlier one." } },
             CommandResult::Duplicate { of } => { p { "It repeats " (link(engine, *of)) ", and was not applied again." } },
             CommandResult::Reused { of } => { p { "It was refused, because " (link(engine, *of)) " has the same ID." } },
             other => { p { "State: " (other.to_string()) "." } },
@@ -181,7 +228,7 @@ fn kept_response(responses: Option<&ClassResponses>) -> Markup {
     let names: Vec<_> =
         class.agents.iter().filter(|kept| kept.response.is_some()).map(|kept| kept.agent.as_str()).collect();
     html! {
-        (message::response(first))
+        (message::response(first, false))
         p.muted { "Kept by " (names.join(", ")) "." }
         (divergence::missing(class))
     }

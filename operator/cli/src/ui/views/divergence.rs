@@ -10,7 +10,7 @@ use super::message;
 use crate::client::source::{ClassResponses, Divergence, Engine, Explanation};
 use crate::render::html::comparison::side_by_side;
 use crate::render::html::{Tone, card, empty, fact, notice};
-use crate::ui::route::command_link;
+use crate::ui::route::{Parameters, View, command_link};
 
 pub(in crate::ui) fn render(engine: &Engine, divergence: Option<&Divergence>) -> Content {
     let body = html! {
@@ -18,7 +18,7 @@ pub(in crate::ui) fn render(engine: &Engine, divergence: Option<&Divergence>) ->
         @if let Some(divergence) = divergence {
             (notice(Tone::Bad, "Diverged", &divergence.message))
             @if let Some(explanation) = &divergence.command {
-                (first_difference(&engine.name, explanation))
+                (first_difference(&engine.name, explanation, divergence.state_check.is_some()))
             } @else {
                 (empty("No differing command is known", "Send the same read to each agent, and compare the results."))
             }
@@ -33,7 +33,7 @@ pub(in crate::ui) fn render(engine: &Engine, divergence: Option<&Divergence>) ->
     Content::live("Divergence", body)
 }
 
-fn first_difference(engine: &EngineName, explanation: &Explanation) -> Markup {
+fn first_difference(engine: &EngineName, explanation: &Explanation, is_state_check: bool) -> Markup {
     let story = &explanation.story;
     let command = html! {
         div.row {
@@ -48,10 +48,24 @@ fn first_difference(engine: &EngineName, explanation: &Explanation) -> Markup {
             a.button.end href=(command_link(engine, story.position)) { "Open the timeline" }
         }
         @if let Some(request) = &story.request { (message::payload(&request.body)) }
+        @if is_state_check {
+            p.muted {
+                "The state is not checked after every command, so the cause can also be "
+                a href=(Parameters::default().with("engine", engine).with("before", story.position.0).link(View::Commands)) {
+                    "an earlier one"
+                }
+                ", a read or a background job."
+            }
+        }
+    };
+    let is_shown = |class: &&ClassResponses| match class.agreement {
+        Digests::Diverged => true,
+        Digests::Unknown => !is_state_check,
+        Digests::Equal => false,
     };
     html! {
-        (card("First differing command", command))
-        @for class in explanation.responses.iter().filter(|class| class.agreement != Digests::Equal) {
+        (card(if is_state_check { "Last command before the state differed" } else { "First differing command" }, command))
+        @for class in explanation.responses.iter().filter(is_shown) {
             (card(&format!("Responses of {}", class.class), responses(class)))
         }
     }
@@ -60,8 +74,7 @@ fn first_difference(engine: &EngineName, explanation: &Explanation) -> Markup {
 pub(super) fn responses(class: &ClassResponses) -> Markup {
     let kept = class.agents.iter().filter_map(|kept| Some((kept.agent.as_str(), kept.compared.clone()?)));
     let (names, responses): (Vec<_>, Vec<_>) = kept.unzip();
-    let is_cut =
-        class.agents.iter().filter_map(|kept| kept.response.as_ref()).any(|response| response.body.cut);
+    let is_cut = class.agents.iter().any(|kept| kept.is_cut);
     html! {
         (side_by_side(&names, &responses))
         @if is_cut { p.muted { "Cut: only the start of a large body is shown and compared." } }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::labels::time;
 use super::layout::Content;
-use crate::render::html::{Tone, badge, card, notice, prose, table};
+use crate::render::html::{Tone, badge, card, empty, notice, prose, table};
 use crate::ui::route::command_link;
 
 const COLUMNS: [&str; 7] = ["Event", "Cause", "ID", "Type", "State", "Refused", "Response"];
@@ -18,6 +18,13 @@ pub(in crate::ui) fn render(engine: &EngineName, lists: &[EventList]) -> Content
         p.muted { (prose("`decree events` skips or resends an event, and resumes a subscription.")) }
     };
     Content::live("Undelivered events", body)
+}
+
+pub(in crate::ui) fn render_none(advice: &str) -> Content {
+    Content::live(
+        "Undelivered events",
+        html! { h1 { "Undelivered events" } (empty("No subscriptions", advice)) },
+    )
 }
 
 fn subscription(engine: &EngineName, list: &EventList) -> Markup {

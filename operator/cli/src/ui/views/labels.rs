@@ -27,12 +27,13 @@ pub(super) fn request_line(method: Option<&str>, target: Option<&str>, kind: &st
     }
 }
 
-pub(super) fn outcome(result: &CommandResult, status: Option<u16>) -> (Tone, String) {
+pub(super) fn outcome(result: &CommandResult, status: Option<u16>, is_aborted: bool) -> (Tone, String) {
     match (result, status) {
         (CommandResult::Duplicate { .. }, _) => (Tone::Neutral, "duplicate".into()),
         (CommandResult::Reused { .. }, _) => (Tone::Warning, "reused ID".into()),
         (CommandResult::Void { .. }, _) => (Tone::Warning, "void".into()),
         (CommandResult::Skipped, _) => (Tone::Bad, "skipped".into()),
+        (_, Some(status)) if is_aborted => (Tone::Bad, format!("{status}, aborted")),
         (_, Some(status)) => (Tone::of_status(status), status.to_string()),
         (CommandResult::Ordered, None) => (Tone::Info, "ordered".into()),
         (other, None) => (Tone::Neutral, other.to_string()),

@@ -7,8 +7,12 @@ use maud::{Markup, html};
 use crate::render::html::{document, empty, logo};
 use crate::ui::route::View;
 
-const TABS: [(View, &str); 3] =
-    [(View::Engine, "Overview"), (View::Commands, "Commands"), (View::Divergence, "Divergence")];
+const TABS: [(View, &str); 4] = [
+    (View::Engine, "Overview"),
+    (View::Commands, "Commands"),
+    (View::Events, "Events"),
+    (View::Divergence, "Divergence"),
+];
 
 pub(in crate::ui) struct Content {
     pub(in crate::ui) status: StatusCode,
@@ -61,6 +65,7 @@ pub(in crate::ui) fn page(
             }
             div.end {
                 div.row id="refresh" hidden {
+                    span.muted id="age" {}
                     span.badge.good id="connection" role="status" { "Live" }
                     button id="pause" type="button" { "Pause" }
                 }

@@ -40,10 +40,11 @@ pub(super) fn payload(body: &Payload) -> Markup {
     }
 }
 
-pub(super) fn response(response: &Response) -> Markup {
+/// `is_streaming` says that more of it may follow.
+pub(super) fn response(response: &Response, is_streaming: bool) -> Markup {
     html! {
         @if let Some(reassembled) = &response.answer {
-            (answer(reassembled))
+            (answer(reassembled, is_streaming))
             details { summary { "Stream as received" } (payload(&response.body)) }
         } @else {
             (payload(&response.body))
@@ -52,7 +53,12 @@ pub(super) fn response(response: &Response) -> Markup {
     }
 }
 
-fn answer(answer: &Answer) -> Markup {
+fn answer(answer: &Answer, is_streaming: bool) -> Markup {
+    let end = match (answer.complete, is_streaming) {
+        (true, _) => "Complete",
+        (false, true) => "Still streaming",
+        (false, false) => "Incomplete",
+    };
     html! {
         @if !answer.reasoning.is_empty() { details { summary { "Reasoning" } blockquote { (answer.reasoning) } } }
         @if !answer.text.is_empty() { blockquote { (answer.text) } }
@@ -60,7 +66,8 @@ fn answer(answer: &Answer) -> Markup {
         @if answer.cut { p.muted { "Cut: a part of the answer is left out." } }
         dl.facts {
             @if let Some(model) = &answer.model { (fact("Model", model)) }
-            (fact("Finish reason", answer.finish_reason.as_deref().unwrap_or("None: the stream broke off")))
+            (fact("Answer", end))
+            @if let Some(reason) = &answer.finish_reason { (fact("Finish reason", reason)) }
         }
     }
 }

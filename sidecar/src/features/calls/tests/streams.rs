@@ -365,9 +365,9 @@ async fn a_transcript_shows_a_stream_as_one_call() {
     for stored in reader.next(Duration::ZERO).await.unwrap().entries {
         transcript.observe(&stored.entry);
     }
-    let [call] = &transcript.calls[..] else { panic!("{:?}", transcript.calls) };
-    let response =
-        RecordedResponse::decode(&call.response.as_ref().unwrap().1, &BufferPool::default()).unwrap();
+    let calls = transcript.finish().calls;
+    let [call] = &calls[..] else { panic!("{calls:?}") };
+    let response = RecordedResponse::decode(call.response.as_ref().unwrap(), &BufferPool::default()).unwrap();
     assert_eq!((&response.body[..], response.end()), (&b"0 0\n0 1\n0 2\n"[..], StreamEnd::Complete));
 }
 
