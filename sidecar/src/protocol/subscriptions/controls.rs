@@ -121,6 +121,18 @@ impl Controls {
         }
     }
 
+    /// An endpoint's response can quote its event, so an erasure covers it if the event's cause precedes `before`.
+    pub(crate) fn erase_details(&mut self, before: Position, position: Position) {
+        if let Some(stop) = &mut self.stop {
+            stop.excerpt.clear();
+        }
+        let RefusedEvents { listed, resends, .. } = self.change(position);
+        let all = listed.iter_mut().chain(resends.iter_mut().map(|resend| &mut resend.listed));
+        for listed in all.filter(|listed| listed.event.cause < before) {
+            listed.event.details = None;
+        }
+    }
+
     /// The listed events that `numbers` select, or why they cannot be sent again. No numbers select all.
     pub(crate) fn select(&self, numbers: &[u64]) -> Result<Vec<&Refused>, String> {
         let mut selected = Vec::new();

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::command;
 use super::controls::{Controls, Listed, RefusedEvents};
 use super::record::{Append, ControlStep, Cursor, Details, Reason, Record, Refused, Sent, Step};
+use crate::protocol::note::Note;
 
 /// The engine's subscriptions by name. Cheap to clone. Stored in the journal and in snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +123,13 @@ impl Ledger {
         if let Body::Control(Control::Settings(settings)) = &entry.body {
             let adopted = self.adopt(settings, entry.position);
             return (std::mem::replace(self, adopted) != *self).then(Change::default);
+        }
+        if let Some(request) = Note::erasure(&entry.body).filter(|_| !self.is_empty()) {
+            let subscriptions = Arc::make_mut(&mut self.0).values_mut();
+            for controls in subscriptions.filter_map(|active| active.controls.as_mut()) {
+                controls.erase_details(request.before, entry.position);
+            }
+            return Some(Change::default());
         }
         let Record { subscription, agent, step } = Record::read(&entry.body)?;
         let mut active = self.get(&subscription)?.clone();

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 
 use super::engine::{NAME, class_settings, settings};
 use crate::protocol::cloud_event::{CloudEvent, Headers};
+use crate::protocol::erasure;
+use crate::protocol::note::{Content, Note};
 use crate::protocol::subscriptions::ledger::{Change, Ledger};
 use crate::protocol::subscriptions::record::{
     Append, ControlStep, Cursor, Details, Event, Reason, Record, Refused, Sent, Step,
@@ -104,6 +106,21 @@ fn refuse(number: u64, entry: u64) -> Step {
     let event =
         Refused { number, entry: Position(entry), cause: Position(1), reason: Reason::Status(400), details };
     Step::Control(ControlStep::Refuse { event, is_tentative: false })
+}
+
+#[test]
+fn an_erasure_removes_the_responses_to_the_refused_events_of_earlier_commands() {
+    for (before, is_kept) in [(1, true), (2, false)] {
+        let mut ledger = at_level(23, json!({NAME: {}}));
+        observe(&mut ledger, 10, append(0, 5, 0, &["a"]));
+        observe(&mut ledger, 11, refuse(1, 10)).unwrap();
+        let content =
+            Content::Erase(erasure::Request { before: Position(before), time: 0, interval_ms: None });
+        let record = Note { agent: "pod".into(), class: "a".into(), content }.entry().record().unwrap();
+        ledger.observe(&Entry { position: Position(12), log_time: 0, body: decode(&record) }).unwrap();
+        assert_eq!(serde_json::to_string(&ledger).unwrap().contains(r#""excerpt":"why""#), is_kept);
+        assert_eq!(ledger.get(NAME).unwrap().still_refused(), 1);
+    }
 }
 
 #[test]
