@@ -253,8 +253,8 @@ fn update_differences(class: &Class<'_>, statuses: &Statuses) {
         digests.push(digest.map(|digest| (digest.position.0, digest.hash.as_str())));
         states.push(state.map(|state| (state.position.0, state.hash.as_str())));
     }
-    let checked = compare::differing_state_check(&class.agents, statuses);
-    for agent in class.agents.iter() {
+    let checked = compare::differing_state_check(class.agents, statuses);
+    for agent in class.agents {
         if differ(&states) == Some(false) {
             agent.state_diverged_at.take();
             agent.state_difference.take();

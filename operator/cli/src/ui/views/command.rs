@@ -195,6 +195,8 @@ fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&Clas
         @if let Some(revision) = &class.revision { span.muted { "Revision " code { (revision) } } }
         @if let Some(key) = &class.key { span.muted { "Key " code { (key) } } }
     };
+    let mut agents = responses.iter().flat_map(|responses| &responses.agents);
+    let has_outcome = class.status.is_some() || agents.any(|agent| agent.response.is_some());
     let content = html! {
         @match &class.result {
             CommandResult::Applied => {},
@@ -206,7 +208,7 @@ fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&Clas
         @if let Some(position) = class.disputed_at {
             p.notice.bad { "The agents' digests differed at position " (position.0) "." }
         }
-        @if responses.is_some() || class.status.is_some() { (kept_response(responses)) }
+        @if has_outcome { (kept_response(responses)) }
         @if !class.ignored.is_empty() { p.muted { "Not compared: " code { (class.ignored.join(", ")) } } }
     };
     step(tone, &format!("Outcome in {}", class.class), labels, content)

@@ -17,7 +17,7 @@ const FILTERS: [[&str; 3]; 4] = [
     ["id", "ID", ""],
     ["path", "Path prefix", "/v1/ or POST /v1/"],
     ["type", "Type", ""],
-    ["status", "Status", "402, 4xx, aborted"],
+    ["status", "Status", "4xx, aborted"],
 ];
 const TIMES: [[&str; 2]; 2] = [["since", "Since (UTC)"], ["until", "Until (UTC)"]];
 

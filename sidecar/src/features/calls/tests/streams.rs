@@ -21,7 +21,7 @@ use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::calls::records::Responses;
 use crate::protocol::calls::span::CallSpan;
 use crate::protocol::calls::stream::{StreamEnd, StreamHead, Unit};
-use crate::protocol::calls::transcript::Transcript;
+use crate::protocol::calls::transcript::{Transcript, Turn};
 use crate::protocol::note::{Content, EndedHandlers, Note};
 use crate::replica::ports::calls::{CallRecords, DeliveryCalls};
 use crate::util::buffer::BufferPool;
@@ -355,17 +355,43 @@ async fn a_stream_that_outlasts_its_handler_goes_on_for_the_others_until_the_log
     assert_eq!(class.call(&replay, Model::default(), None).await, Err(Error::NotRecorded));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_transcript_shows_a_stream_as_one_call() {
-    let class = Class::new();
-    let command = class.command().await;
-    class.read(&begin(&class.agent(), command), model(3, 100)).await;
+async fn transcribe(class: &Class, command: Position) -> Turn {
     let mut transcript = Transcript::new("a".into(), command, CallSpan::Handler, BufferPool::default());
     let mut reader = class.log.read(command.next()).await.unwrap();
     for stored in reader.next(Duration::ZERO).await.unwrap().entries {
         transcript.observe(&stored.entry);
     }
-    let calls = transcript.finish().calls;
+    transcript.finish()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transcript_shows_a_running_stream_a_retry_and_a_cancellation() {
+    let class = Class::new();
+    let command = class.command().await;
+    let [lost, other] = [(); 2].map(|()| begin(&class.agent(), command));
+    timeout(Duration::from_millis(1500), class.read(&lost, model(10, 1000))).await.unwrap_err();
+    let running = transcribe(&class, command).await.calls.remove(0);
+    let so_far = RecordedResponse::decode(&running.response.unwrap(), &BufferPool::default()).unwrap();
+    assert_eq!((&so_far.body[..], running.finished), (&b"0 0\n"[..], None));
+
+    class.read(&other, model(2, 0)).await;
+    assert_eq!(other.retry(true).await, Some(502));
+    class.read(&other, model(2, 0)).await;
+    let turn = transcribe(&class, command).await;
+    assert_eq!((turn.calls.len(), turn.retried_at.len(), turn.canceled_at), (2, 1, None));
+
+    let note =
+        Note { agent: "administrator".into(), class: "a".into(), content: Content::Cancel(vec![command]) };
+    class.log.append(&note.entry()).await.unwrap();
+    assert!(transcribe(&class, command).await.canceled_at >= Some(turn.retried_at[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transcript_shows_a_stream_as_one_call() {
+    let class = Class::new();
+    let command = class.command().await;
+    class.read(&begin(&class.agent(), command), model(3, 100)).await;
+    let calls = transcribe(&class, command).await.calls;
     let [call] = &calls[..] else { panic!("{calls:?}") };
     let response = RecordedResponse::decode(call.response.as_ref().unwrap(), &BufferPool::default()).unwrap();
     assert_eq!((&response.body[..], response.end()), (&b"0 0\n0 1\n0 2\n"[..], StreamEnd::Complete));
