@@ -1,13 +1,14 @@
 //! A day of production in half an hour, from what `decree init` writes.
 //!
 //! The engine has 500 MiB of state, keys, a recorded model and a webhook. Steady clients write through a tenfold spike,
-//! a node's drain, the kill of the log's leader, a pod that is cut off from that leader, a release with a migration, and
-//! its undo. Some writes are streamed turns, and some are uploads of 1 MB. The test repairs nothing in the engine.
-//! It prints the clients' timeline, and asserts nothing about it.
+//! a node's drain, the kill of the log's leader, a pod that is cut off from that leader, a release with a migration, its
+//! undo, turns that users stop, and the deletion of all pods. Some writes are streamed turns, and some are uploads of 1 MB.
+//! The test repairs nothing in the engine. It prints the clients' timeline, and asserts nothing about it.
 //!
 //! For a short trial, set `DECREE_STATE_MIB=20 DECREE_CALM_SECONDS=10`.
 
 mod application;
+mod chats;
 mod clients;
 mod engine;
 mod invariants;
@@ -21,6 +22,7 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::guides::Backend;
+use decree_e2e::fixtures::manifests::ENGINE_LABEL;
 use decree_wire::pod::CONTAINER;
 
 use super::{brokers, repair};
@@ -57,7 +59,14 @@ fn run(namespace: &Namespace, backend: Backend) -> Result<()> {
     engine::install(namespace, backend, mebibytes, &services.url)?;
 
     let clients = Clients::new(namespace, STEADY_RATE)?;
-    let mut day = Day { namespace, backend, calm, clients: &clients, timeline: Timeline::default() };
+    let mut day = Day {
+        namespace,
+        backend,
+        calm,
+        clients: &clients,
+        services: &services,
+        timeline: Timeline::default(),
+    };
     let result = clients.during(|| day.run());
     let writes = clients.writes();
     println!("{backend:?}, {mebibytes} MiB, {STEADY_RATE} writes a second\n{}", day.timeline.report(&writes));
@@ -71,6 +80,7 @@ struct Day<'a> {
     /// The time between two incidents.
     calm: Duration,
     clients: &'a Clients,
+    services: &'a Services,
     timeline: Timeline,
 }
 
@@ -83,7 +93,9 @@ impl Day<'_> {
         self.incident("Leader killed", Self::kill_leader)?;
         self.incident("Pod cut off from the leader", Self::cut_off)?;
         self.incident("Release with a migration", |day| day.roll_out(&["set", "env", WORKLOAD, &release]))?;
-        self.incident("Release undone", |day| day.roll_out(&["rollout", "undo", WORKLOAD]))
+        self.incident("Release undone", |day| day.roll_out(&["rollout", "undo", WORKLOAD]))?;
+        self.incident("Turns stopped", |day| chats::stop_turns(day.clients, &day.services.received.chats))?;
+        self.incident("All pods deleted", Self::delete_pods)
     }
 
     fn rest(&mut self) {
@@ -170,6 +182,11 @@ impl Day<'_> {
         }
         sleep(self.calm / 9);
         sidecar.restore_traffic()
+    }
+
+    fn delete_pods(&self) -> Result<()> {
+        let selector = format!("{ENGINE_LABEL}={ENGINE}");
+        self.namespace.kubectl(&["delete", "pods", "--selector", &selector, "--timeout=9m"]).map(drop)
     }
 
     fn roll_out(&self, change: &[&str]) -> Result<()> {

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use signal_hook::consts::SIGTERM;
 
+use super::chats;
 use crate::serial::large_state::application::fill;
 use crate::serial::server::{self, EVENT_STREAM, Handler};
 
@@ -72,6 +73,12 @@ pub(super) fn hash(body: &str) -> String {
     BASE64_STANDARD.encode(&Sha256::digest(body)[..6])
 }
 
+/// The data of a stream's events, until it ends or breaks.
+fn events(body: ureq::Body) -> impl Iterator<Item = String> {
+    let lines = BufReader::new(body.into_reader()).lines().map_while(Result::ok);
+    lines.filter_map(|line| line.strip_prefix("data: ").map(str::to_owned))
+}
+
 fn sidecar_url() -> String {
     format!("http://127.0.0.1:{}", port::API)
 }
@@ -107,11 +114,11 @@ fn child_application() -> Result<()> {
 }
 
 impl Application {
-    /// Returns the response's body, which has the score as JSON or as its first event.
-    fn call_model(&self, head: &Parts, id: &str, accept: &str) -> Result<ureq::Body> {
+    /// Returns the response's body. For `/score`, it has the score as JSON or as its first event.
+    fn call_model(&self, head: &Parts, path: &str, body: &str, accept: &str) -> Result<ureq::Body> {
         let position = head.headers.get("decree-position").context("find the position")?;
-        let call = self.model.post(format!("{}/v1/upstreams/model/score", sidecar_url()));
-        let response = call.header("decree-command", position).header("accept", accept).send(id)?;
+        let call = self.model.post(format!("{}/v1/upstreams/model{path}", sidecar_url()));
+        let response = call.header("decree-command", position).header("accept", accept).send(body)?;
         ensure!(response.status() == 200, "the model responded with {}", response.status());
         Ok(response.into_body())
     }
@@ -135,7 +142,10 @@ impl Application {
 
     fn pay(&self, head: &Parts, body: &str) -> Result<(u16, String)> {
         let id = payment_id(body);
-        match self.call_model(head, id, "application/json").and_then(|mut answer| Ok(answer.read_json()?)) {
+        match self
+            .call_model(head, "/score", id, "application/json")
+            .and_then(|mut answer| Ok(answer.read_json()?))
+        {
             Ok(score) => Ok((200, self.store(head, body, score, Vec::new())?)),
             Err(error) => {
                 eprintln!("the model failed for {id}: {error:#}");
@@ -148,9 +158,15 @@ impl Application {
 impl Handler for Application {
     /// Passes on the model's tokens, and ends with the payment. If the model's stream breaks, that has the tokens so far.
     fn stream(&self, head: &Parts, body: &str, send: &dyn Fn(&str)) -> Result<()> {
-        let answer = self.call_model(head, payment_id(body), EVENT_STREAM)?;
-        let lines = BufReader::new(answer.into_reader()).lines().map_while(Result::ok);
-        let mut events = lines.filter_map(|line| line.strip_prefix("data: ").map(str::to_owned));
+        if head.uri.path().starts_with(chats::PATH) {
+            for word in
+                events(self.call_model(head, chats::MODEL_PATH, &chats::prompt(body), EVENT_STREAM)?)
+            {
+                send(&word);
+            }
+            return Ok(());
+        }
+        let mut events = events(self.call_model(head, "/score", payment_id(body), EVENT_STREAM)?);
         let score = events.next().context("receive the score")?.parse()?;
         let tokens = events.inspect(|token| send(token)).collect();
         send(&self.store(head, body, score, tokens)?);
@@ -158,6 +174,9 @@ impl Handler for Application {
     }
 
     fn handle(&self, head: &Parts, body: &str) -> Result<(u16, String)> {
+        if head.uri.path().starts_with(chats::PATH) {
+            return Ok((200, "stopped".into()));
+        }
         if head.method == Method::POST {
             return self.pay(head, body);
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::client::{Client, Request};
+use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::util::threads::stop_after;
 use decree_e2e::util::wait;
 use parking_lot::Mutex;
@@ -87,6 +87,15 @@ impl Clients {
         self.ensure_no_failure()
     }
 
+    /// Retries until the write is acknowledged.
+    pub(super) fn post(&self, request: &Request) -> Result<Reply> {
+        let mut request = request.clone();
+        request.headers.push(("authorization", self.authorization.clone()));
+        let reply = self.service.send_with_retries(&request, TIMEOUT).last?;
+        ensure!(reply.status == 200, "{reply:?}");
+        Ok(reply)
+    }
+
     pub(super) fn set_rate(&self, rate: u32) {
         self.rate.store(rate, SeqCst);
     }
@@ -147,7 +156,6 @@ impl Clients {
     fn send(&self, number: u32, due: Instant) -> Result<Write> {
         let id = format!("payment-{number}");
         let mut request = Request::post_token(&format!("/accounts/{}", number % ACCOUNTS), &id);
-        request.headers.push(("authorization", self.authorization.clone()));
         let is_streamed = number % STREAM_EVERY == 1;
         if is_streamed {
             request.headers.push(("accept", EVENT_STREAM.to_owned()));
@@ -157,8 +165,7 @@ impl Clients {
             request.body.push('\n');
             request.body.extend((0..UPLOAD_BYTES).map(|_| random.alphanumeric()));
         }
-        let reply = self.service.send_with_retries(&request, TIMEOUT).last?;
-        ensure!(reply.status == 200, "{reply:?}");
+        let reply = self.post(&request)?;
         let payment = Payment::of_response(&reply.body)?;
         ensure!(payment.id == id, "got the response of {payment:?}");
         ensure!(payment.request_hash == hash(&request.body), "the application got another body");

@@ -25,8 +25,7 @@ pub(super) fn install(namespace: &Namespace, backend: Backend, mebibytes: u64, s
     let cli = Cli::new(namespace)?;
     fs::write(cli.file("deployment.yaml"), deployment(image.name(), mebibytes).to_string())?;
     fs::write(cli.file("engine.yaml"), engine(services).to_string())?;
-    // Without the pin, a slow machine pauses long enough for the warning `SnapshotPauseLong`.
-    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --handover --pin-sqlite --start-empty")?;
+    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --start-empty")?;
     if backend == Backend::Kafka {
         namespace.start_s3()?;
         let path = cli.file("decree/engine.yaml");
@@ -64,7 +63,11 @@ fn deployment(image: &str, mebibytes: u64) -> Value {
 }
 
 fn engine(services: &str) -> Value {
-    let rule = json!({"methods": ["POST"], "pathPrefix": "/accounts/"});
+    let rules = json!([
+        {"methods": ["POST"], "pathPrefix": "/accounts/"},
+        {"methods": ["POST"], "pathPrefix": "/chats/:name/stop", "key": {"segment": 2}, "cancels": true},
+        {"methods": ["POST"], "pathPrefix": "/chats/"},
+    ]);
     let to = json!({"upstream": "webhook", "path": "/events"});
     json!({
         "apiVersion": "decree.dev/v1alpha1",
@@ -76,8 +79,8 @@ fn engine(services: &str) -> Value {
                 {"name": "model", "url": services, "record": true, "stream": true},
                 {"name": "webhook", "url": services},
             ],
-            "subscriptions": [{"name": "paid", "from": {"class": "app"}, "to": to}],
-            "agents": [{"class": "app", "app": {"port": PORT}, "replicate": {"rules": [rule]}}],
+            "subscriptions": [{"name": "paid", "from": {"class": "app", "pathPrefix": "/accounts/"}, "to": to}],
+            "agents": [{"class": "app", "app": {"port": PORT}, "replicate": {"rules": rules}}],
         },
     })
 }

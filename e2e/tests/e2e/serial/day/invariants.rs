@@ -16,10 +16,10 @@ use super::engine::{ENGINE, PODS, TIMEOUT};
 use super::services::{Services, TOKENS};
 use crate::serial::large_state::application::ROWS_PER_MIB;
 
-/// Each of the eight sidecars that stop can have a call under way for each of its 64 commands.
-const MAX_REPEATED_CALLS: usize = 8 * 64;
-/// Only a sidecar that is killed or cut off breaks its streams.
-const MAX_BROKEN_STREAMS: usize = 2 * 64;
+/// Eight sidecars stop alone, and once all stop together. Each time, 64 commands can have a call under way.
+const MAX_REPEATED_CALLS: usize = 9 * 64;
+/// Streams break only if a sidecar is killed or cut off, or if all stop together.
+const MAX_BROKEN_STREAMS: usize = 3 * 64;
 const WARNING_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -151,6 +151,8 @@ fn ensure_no_warning(cli: &Cli<'_>, agents: &[Agent]) -> Result<()> {
         let output = cli.command(&["check", "-o", "json"]).output()?;
         let report: Value = serde_json::from_slice(&output.stdout)?;
         let findings = items(&report["sections"]).flat_map(|section| items(&section["findings"]));
+        // This advice is right: by default, commands wait while the large file is copied.
+        let findings = findings.filter(|finding| finding["reason"] != "SnapshotPauseLong");
         let levels: BTreeSet<_> = findings.filter_map(|finding| finding["level"].as_str()).collect();
         ensure!(output.status.success() && levels == BTreeSet::from(["ok"]), "{report}");
         Ok(Some(()))

@@ -10,6 +10,7 @@ use hyper::http::request::Parts;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
+use super::chats;
 use crate::serial::server::{self, Handler};
 
 const MODEL_TIME: Duration = Duration::from_millis(100);
@@ -29,6 +30,7 @@ pub(super) struct Received {
     pub(super) calls: Mutex<Vec<String>>,
     /// The idempotency key and the body of each request to the webhook.
     pub(super) events: Mutex<Vec<(String, String)>>,
+    pub(super) chats: chats::Model,
 }
 
 impl Services {
@@ -50,7 +52,11 @@ impl Received {
 }
 
 impl Handler for Received {
-    fn stream(&self, _head: &Parts, body: &str, send: &dyn Fn(&str)) -> Result<()> {
+    fn stream(&self, head: &Parts, body: &str, send: &dyn Fn(&str)) -> Result<()> {
+        if head.uri.path() == chats::MODEL_PATH {
+            self.chats.answer(body, send);
+            return Ok(());
+        }
         send(&self.score(body));
         for token in TOKENS {
             std::thread::sleep(TOKEN_INTERVAL);
