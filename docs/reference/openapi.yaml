@@ -570,6 +570,7 @@ components:
         | 400 `not-enrichable`, 415 `not-json` | The request [cannot be enriched](../how-to/upstreams.md#requests-that-are-refused). |
         | 401 `invalid-token` | The [token](http-api.md#tokens) is missing or invalid. |
         | 401 `restricted` | The local API is [restricted](local-api.md#restricted-access). |
+        | 403 `foreign-host` | The local API got a `Host` that a web page could have sent. |
         | 403 `reserved-path` | An unreplicated write targets `snapshot.http.load`. |
         | 403 `subject-not-allowed` | The subject is not in `authorize.jwt.subjects`. |
         | 404 `not-found` | The route, upstream or feature does not exist, or the class has no proxy. |
