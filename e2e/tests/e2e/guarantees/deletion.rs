@@ -99,7 +99,8 @@ fn a_paused_engine_is_not_reconciled_and_has_the_paused_condition() -> Result<()
         namespace.patch_engine(ENGINE, patch)?;
         std::thread::sleep(Duration::from_secs(5));
         let secrets = namespace.list_json("secret", "app.kubernetes.io/managed-by=decree")?;
-        ensure!(secrets.is_empty(), "the paused engine was reconciled");
+        let names: Vec<_> = secrets.iter().filter_map(|secret| secret["metadata"]["name"].as_str()).collect();
+        ensure!(names == [format!("decree-{ENGINE}.api")], "the paused engine was reconciled: {names:?}");
         namespace.kubectl(&["annotate", "decisionengine", ENGINE, "decree.dev/paused-"])?;
         namespace.wait("the Secret to be recreated", TIMEOUT, || {
             namespace.get_json("secret", &format!("decree-{ENGINE}")).map(Some)
