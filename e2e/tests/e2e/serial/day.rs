@@ -13,6 +13,7 @@ mod clients;
 mod engine;
 mod invariants;
 mod services;
+mod stops;
 mod timeline;
 
 use std::thread::sleep;
@@ -94,7 +95,7 @@ impl Day<'_> {
         self.incident("Pod cut off from the leader", Self::cut_off)?;
         self.incident("Release with a migration", |day| day.roll_out(&["set", "env", WORKLOAD, &release]))?;
         self.incident("Release undone", |day| day.roll_out(&["rollout", "undo", WORKLOAD]))?;
-        self.incident("Turns stopped", |day| chats::stop_turns(day.clients, &day.services.received.chats))?;
+        self.incident("Turns stopped", |day| stops::stop_turns(day.clients, &day.services.received.chats))?;
         self.incident("All pods deleted", Self::delete_pods)
     }
 
