@@ -25,7 +25,7 @@ pub(super) fn install(namespace: &Namespace, backend: Backend, mebibytes: u64, s
     let cli = Cli::new(namespace)?;
     fs::write(cli.file("deployment.yaml"), deployment(image.name(), mebibytes).to_string())?;
     fs::write(cli.file("engine.yaml"), engine(services).to_string())?;
-    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --start-empty")?;
+    cli.script("decree init -n shop -f deployment.yaml engine.yaml --key segment:2 --cancel 'POST /chats/:name/stop' --start-empty")?;
     if backend == Backend::Kafka {
         namespace.start_s3()?;
         let path = cli.file("decree/engine.yaml");
@@ -65,7 +65,6 @@ fn deployment(image: &str, mebibytes: u64) -> Value {
 fn engine(services: &str) -> Value {
     let rules = json!([
         {"methods": ["POST"], "pathPrefix": "/accounts/"},
-        {"methods": ["POST"], "pathPrefix": "/chats/:name/stop", "key": {"segment": 2}, "cancels": true},
         {"methods": ["POST"], "pathPrefix": "/chats/"},
     ]);
     let to = json!({"upstream": "webhook", "path": "/events"});

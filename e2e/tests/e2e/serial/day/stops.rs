@@ -15,9 +15,10 @@ const TURNS: usize = 20;
 pub(super) fn stop_turns(clients: &Clients, model: &Model) -> Result<()> {
     for number in 0..TURNS {
         let question = format!("question-{number}");
-        let mut turn = Request::post_token(&format!("{PATH}{number}"), &question);
+        // A Stop cancels every command of its key, so no account may have that name.
+        let mut turn = Request::post_token(&format!("{PATH}user-{number}"), &question);
         turn.headers.push(("accept", EVENT_STREAM.to_owned()));
-        let stop = Request::post_token(&format!("{PATH}{number}/stop"), &format!("stop-{number}"));
+        let stop = Request::post_token(&format!("{PATH}user-{number}/stop"), &format!("stop-{number}"));
         let answer = std::thread::scope(|scope| {
             let answer = scope.spawn(|| clients.post(&turn));
             wait::until("the model's words", TIMEOUT, || {
