@@ -16,10 +16,10 @@ use super::engine::{ENGINE, PODS, TIMEOUT};
 use super::services::{Services, TOKENS};
 use crate::serial::large_state::application::ROWS_PER_MIB;
 
-/// Eight sidecars stop alone, and once all stop together. Each time, 64 commands can have a call under way.
-const MAX_REPEATED_CALLS: usize = 9 * 64;
-/// Streams break only if a sidecar is killed or cut off, or if all stop together.
-const MAX_BROKEN_STREAMS: usize = 3 * 64;
+/// Each of the eight sidecars that stop can have a call under way for each of its 64 commands.
+const MAX_REPEATED_CALLS: usize = 8 * 64;
+/// Only a sidecar that is killed or cut off breaks its streams.
+const MAX_BROKEN_STREAMS: usize = 2 * 64;
 const WARNING_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
