@@ -66,7 +66,7 @@ fn an_old_log_keeps_its_level_and_its_settings_until_the_file_names_a_higher_lev
 
     restart_with_change(&mut members, Some(PROTOCOL_LEVEL), false);
     until("the raise", || logged(&members) == [(21, 8), (PROTOCOL_LEVEL, 3)]);
-    members.all[0].commit("second", "second");
+    members.all[0].commit_after_kill("second", "second");
     members.until_applied(&["first", "second"]);
     assert_eq!(members.all[0].trouble(REASON), None);
 }

@@ -29,8 +29,7 @@ fn a_group_follows_new_addresses_even_if_all_change_at_once() {
     }
     set_list(&members, &[0, 1, 2], &[0, 1, 2]);
     members.start();
-    until("the first member listens", || members.all[0].status().is_object());
-    members.all[0].commit("moved", "moved");
+    members.all[0].commit_after_kill("moved", "moved");
     members.until_applied(&["before", "moved"]);
 
     let leader = members.until_leader();

@@ -21,6 +21,9 @@ fn the_member_with_the_only_copy_stops_serving_and_exports_every_acknowledged_co
         damage::copy(&member.state(), &member.state().with_extension("backup"));
         member.start();
     }
+    for member in &mut members.all {
+        until("the member is ready", || !member.heal() && member.is_ready());
+    }
     members.until_ready();
     let kept = ["first", "second", "third", "fourth", "fifth"];
     for id in &kept[1..] {
@@ -41,7 +44,7 @@ fn the_member_with_the_only_copy_stops_serving_and_exports_every_acknowledged_co
         members.all[leader].kill();
         members.all[leader].start();
     }
-    members.all[1].commit("other", "other");
+    members.all[1].commit_after_kill("other", "other");
 
     for _ in 0..2 {
         members.all[0].kill();

@@ -100,6 +100,10 @@ fn a_client_that_leaves_does_not_cancel_the_delivery() {
     });
     chunks.unbounded_send(Ok("last\n".into())).unwrap();
     drop(chunks);
+    // An earlier retry would join the running response.
+    until("the outcome", || {
+        proxied.member().call("GET", "/v1/commands/turn", "").json()["state"] == "applied"
+    });
     let retry = proxied.post("/w/chat", &[KEY], "");
     assert!(retry.body.starts_with("first\n.") && retry.body.ends_with(".last\n"), "{retry:?}");
 }

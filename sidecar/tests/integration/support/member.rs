@@ -459,6 +459,13 @@ impl Member {
         })
     }
 
+    /// Like [`Self::commit`], but restarts the application if a kill of the sidecar has left a delivery in doubt.
+    pub(crate) fn commit_after_kill(&mut self, id: &str, body: &str) {
+        until("the command is committed", || {
+            !self.heal() && matches!(self.propose(id, body).status, 200 | 202)
+        });
+    }
+
     /// The story of the command with this ID, once the member has found it.
     pub(crate) fn story(&self, id: &str) -> serde_json::Value {
         until_some("the command is explained", || {
