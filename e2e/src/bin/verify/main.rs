@@ -67,6 +67,10 @@ fn main() -> ExitCode {
             eprintln!("\nThe slowest tests:\n{}", slowest.join("\n"));
         }
         eprintln!("\n{}", progress.summary());
+        // Last, because a CI service may keep only the end of a long log.
+        for line in results.failed() {
+            println!("{line}");
+        }
         println!("{}", results.counts(result.is_err()));
     }
     if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -49,6 +49,13 @@ impl Results {
         finished.iter().take(SLOWEST).map(|test| format!("{:>6.1} s  {}", test.seconds, test.name)).collect()
     }
 
+    /// One line for each test that has failed.
+    pub(crate) fn failed(&self) -> Vec<String> {
+        let finished = self.finished.lock();
+        let failed = finished.iter().filter(|test| test.error.is_some());
+        failed.map(|test| format!("FAILED: {}", test.name)).collect()
+    }
+
     /// The run's last line. A failed check or set-up step counts as one failure, so a failed run never has "0 failed".
     pub(crate) fn counts(&self, has_run_failed: bool) -> String {
         let finished = self.finished.lock();
@@ -110,6 +117,7 @@ stack backtrace:
         let error = results.add(parse_junit(REPORT).unwrap()).unwrap_err();
         assert_eq!(error.to_string(), "\n\na panics failed:\n1 < 2\n\na hangs failed:\ntest timeout");
         assert_eq!(results.counts(true), "1 passed, 2 failed, 0 skipped");
+        assert_eq!(results.failed(), ["FAILED: a panics", "FAILED: a hangs"]);
         assert_eq!(results.slowest(), ["  60.0 s  a hangs", "   9.0 s  a passes", "   0.2 s  a panics"]);
     }
 
