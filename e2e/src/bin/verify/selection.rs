@@ -43,10 +43,6 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::snapshots::total_loss::scaling_to_zero",
     // A new revision takes over under traffic, and is rolled back
     "guarantees::handover::a_deployment_is_released",
-    // Other code waits in a class that cannot hand over
-    "guarantees::changed_code::a_deployment_waits",
-    // Pods that all differ are repaired
-    "guarantees::handover::resync::a_resync_repairs",
     // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
     // Divergence is located, cleared and repaired
@@ -73,6 +69,24 @@ const SLOW_LOCAL: &[&str] = &[
     "applications::pouchdb::the_copies_stay_identical",
     // The default tier runs the first 200.
     "a_thousand_seeds_keep_every_invariant",
+    // These take minutes of CPU time in Python. The default tier runs smaller applications with the same hook.
+    "applications::django::",
+    "applications::model_server::",
+    "applications::payments::payments_are_decided",
+    "applications::workers::two_workers_keep_serving",
+    // Each of these starts and restarts three copies with `decree dev`. The default tier has its other modules.
+    "dev_advice::",
+    "dev_handover::",
+    "dev_replay::",
+    "dev_resync::",
+    "dev_seed::",
+    "dev_subscriptions::",
+    "dev_web::",
+    // The default tier runs the seeds that have every feature.
+    "a_seed_replays_exactly",
+    "hashes_arrive_late_and_slow_checks_are_paced",
+    "seeds_with_dedicated_voters",
+    "seeds_with_origins_and_resyncs",
     // The simulation has the same faults.
     "subscriptions::faults::",
 ];
