@@ -30,6 +30,10 @@ mod verifier;
 /// Maximum body size in either direction. Fits the largest record plus its envelope.
 pub const MAX_BODY_BYTES: usize = 24 << 20;
 
+/// Timeout of a TLS handshake, on both sides. A peer that is short of CPU needs seconds, but a handshake that a network
+/// fault has interrupted delays the next one by this long.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Timeout for reading and handling a request, or one message of a stream.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

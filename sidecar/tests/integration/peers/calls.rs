@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_sidecar::backend::raft::peers::{Error, MAX_BODY_BYTES};
+use decree_sidecar::backend::raft::peers::{Error, MAX_BODY_BYTES, Target};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::listener::{CALL_TIMEOUT, Caller, Listener};
 use super::proxy::Proxy;
 use crate::support::authority::Authority;
+use crate::support::ports::{free_port, listen_async};
 use crate::wait::eventually;
 
 /// A call timeout that does not expire during a test.
@@ -82,6 +84,25 @@ async fn errors_distinguish_unsent_requests_from_possibly_received_ones() {
     let listener = Listener::open_at(address, authority.agent("a-0")).await;
     caller.wait_until_reachable(&target).await;
     listener.close().await;
+}
+
+#[tokio::test]
+async fn a_peer_is_reached_although_each_handshake_outlasts_the_wait_of_a_call() {
+    let authority = Authority::new("ca");
+    let listener = Listener::open(authority.agent("a-0")).await;
+    let slow = listen_async(free_port());
+    let target = Target { pod: "a-0".into(), address: slow.local_addr().unwrap().to_string() };
+    let address = listener.address;
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = slow.accept().await {
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(1500)).await;
+                let mut server = TcpStream::connect(address).await?;
+                tokio::io::copy_bidirectional(&mut client, &mut server).await
+            });
+        }
+    });
+    Caller::new(authority.agent("a-1")).wait_until_reachable(&target).await;
 }
 
 #[tokio::test]

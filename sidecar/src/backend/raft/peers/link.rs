@@ -31,13 +31,13 @@ use super::observer::{ReadCount, ReadTracker};
 use super::rejection::{Reason, Refusal, Refusals};
 use super::segments::Segments;
 use super::trust::Side;
-use super::{Target, error_chain};
+use super::{HANDSHAKE_TIMEOUT, Target, error_chain};
 use crate::util::task::{self, erase};
 
 /// Maximum number of concurrent calls to one peer.
 const MAX_CALLS: usize = 256;
-/// Connect timeout. Waiting longer gains nothing, since a lost handshake packet is retransmitted only after a
-/// second.
+/// How long a call waits for a new connection, and the timeout of TCP's handshake. Waiting longer for that gains nothing,
+/// since a lost packet is retransmitted only after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Reconnect backoff.
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
@@ -164,9 +164,11 @@ impl LinkTask {
                 self.state.send_replace(State::Dialling);
             }
             let dialled = match &identity {
-                Some(identity) => timeout(CONNECT_TIMEOUT, self.dial(identity))
-                    .await
-                    .unwrap_or_else(|_| Err(format!("no connection within {CONNECT_TIMEOUT:?}"))),
+                Some(identity) => tokio::select! {
+                    biased;
+                    dialled = self.dial(identity) => dialled,
+                    why = self.wait_overdue(identity) => Err(why),
+                },
                 None => Err("this agent has no certificate yet".into()),
             };
             replacing = match dialled {
@@ -186,6 +188,20 @@ impl LinkTask {
                 }
             };
         }
+    }
+
+    /// Fails the calls that wait for a slow handshake, and completes when the handshake itself has timed out.
+    ///
+    /// The handshake goes on meanwhile. If its callers started over, a peer that is short of CPU would spend all of it on
+    /// handshakes that never finish.
+    async fn wait_overdue(&self, identity: &Identity) -> String {
+        let limit = sleep(HANDSHAKE_TIMEOUT);
+        sleep(CONNECT_TIMEOUT).await;
+        if !self.is_usable(Some(identity)) {
+            self.state.send_replace(State::Down(timed_out(CONNECT_TIMEOUT)));
+        }
+        limit.await;
+        timed_out(HANDSHAKE_TIMEOUT)
     }
 
     /// Whether the current connection is alive and `identity` still trusts the peer.
@@ -235,7 +251,8 @@ impl LinkTask {
         &self,
         identity: &Identity,
     ) -> Result<(Sender, impl Future<Output = ()> + Send + 'static, Chain), String> {
-        let stream = TcpStream::connect(&self.target.address).await.map_err(|error| error.to_string())?;
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.target.address)).await;
+        let stream = connected.map_err(|_| timed_out(CONNECT_TIMEOUT))?.map_err(|error| error.to_string())?;
         let remote = stream.peer_addr().map_err(|error| error.to_string())?;
         // Calls are small and latency-sensitive.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
@@ -290,6 +307,10 @@ impl LinkTask {
         self.refusals.record(remote, refusal);
         refusal.to_string()
     }
+}
+
+fn timed_out(limit: Duration) -> String {
+    format!("no connection within {limit:?}")
 }
 
 /// Completes when the peer stops responding while calls are in flight.

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
@@ -11,12 +10,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::backend::raft::peers::caller::Caller;
-use crate::backend::raft::peers::error_chain;
 use crate::backend::raft::peers::identity::Identity;
 use crate::backend::raft::peers::rejection::{Reason, Refusal};
-
-/// Long enough for a slow network, but short enough that stalled clients do not hold slots for long.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::backend::raft::peers::{HANDSHAKE_TIMEOUT, error_chain};
 
 /// A connection from an authenticated caller.
 #[derive(Debug)]
