@@ -28,6 +28,7 @@ async fn a_certificate_is_issued_only_with_a_valid_token_and_a_trusted_issuer() 
     assert!(matches!(foreign, Err(Error::Unreachable(..))), "{foreign:?}");
     let (material, after) = issue(&issuer(&serving), &token).await.unwrap();
     assert_eq!(after.as_secs(), 3600);
+    assert_eq!(rcgen::KeyPair::from_pem(&material.key).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     let identity = Identity::read(&material, scope(&peer("a-1")), "a-1").unwrap();
     assert_eq!(*identity.subject(), peer("a-1"));
 }

@@ -11,7 +11,7 @@ use http::header;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -71,7 +71,8 @@ pub async fn issue(issuer: &Issuer, token: &Path) -> Result<(Material, Duration)
     let contents = tokio::fs::read_to_string(token).await;
     let token = contents.map_err(|error| Error::Token(token.display().to_string(), error))?;
     let failed = |error: &dyn std::error::Error| Error::Request(error_chain(error));
-    let key = KeyPair::generate().map_err(|error| failed(&error))?;
+    // The CA's curve. The library's default, P-384, makes every handshake many times slower.
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(&error))?;
     let csr = CertificateParams::default().serialize_request(&key).map_err(|error| failed(&error))?;
     let signing_request = csr.pem().map_err(|error| failed(&error))?;
     let body = serde_json::to_vec(&Request { signing_request }).map_err(|error| failed(&error))?;
