@@ -94,6 +94,8 @@ fn start_probe(namespace: &Namespace) -> Result<Client> {
     let pods = namespace.wait_ready_pods("app=probe", 1, TIMEOUT)?;
     let address = pods[0]["status"]["podIP"].as_str().context("find the probe's address")?;
     let probe = Client::new(format!("http://{address}:{OPA_PORT}"));
+    // The pod has no readiness probe.
+    namespace.wait("the probe to listen", TIMEOUT, || probe.get_json("/health").map(Some))?;
     // OPA allows `http.send` in policies, but not in ad hoc queries.
     let body = "package probe\n\nresponse := http.send(input)\n".to_owned();
     probe
