@@ -1,5 +1,5 @@
 //! What `decree init` writes takes a SQLite database of 1 GiB through a restart and a release, under writes that are
-//! never retried. `DECREE_STATE_MIB` sets another size. The test needs ten times that on disk.
+//! retried only if a diverged pod refuses them. `DECREE_STATE_MIB` sets another size. The test needs ten times that on disk.
 
 #[path = "../../../benches/large_state/application.rs"]
 pub(super) mod application;
@@ -19,6 +19,7 @@ use decree_e2e::fixtures::namespace::restart_count;
 use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::util::usage;
 use decree_e2e::{Namespace, TestCluster};
+use decree_wire::heartbeat::reason;
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::{Value, json};
 
@@ -62,9 +63,10 @@ fn a_restart_and_a_release_fail_no_write_and_spread_no_changed_row() -> Result<(
         install(namespace)?;
         let original = agent(namespace, 0)?.application(PORT).get_json(CHANGED_ROW)?;
         let stop = AtomicBool::new(false);
+        let is_releasing = AtomicBool::new(false);
         let last_row = std::thread::scope(|scope| {
-            let writer = scope.spawn(|| write_until(&stop, namespace));
-            stop_after(&stop, || restart_and_release(namespace, &original))?;
+            let writer = scope.spawn(|| write_until(&stop, &is_releasing, namespace));
+            stop_after(&stop, || restart_and_release(namespace, &original, &is_releasing))?;
             join(writer)?
         })?;
         for agent in namespace.wait_agents(ENGINE, PODS, TIMEOUT)? {
@@ -116,7 +118,7 @@ fn agent(namespace: &Namespace, ordinal: usize) -> Result<Agent> {
     Agent::of_pod(&namespace.get_json("pod", &format!("{ENGINE}-{ordinal}"))?)
 }
 
-fn restart_and_release(namespace: &Namespace, original: &Value) -> Result<()> {
+fn restart_and_release(namespace: &Namespace, original: &Value, is_releasing: &AtomicBool) -> Result<()> {
     take_snapshot(namespace)?;
     // The release replaces this pod first. The other two are then the handover's majority.
     let changed = agent(namespace, PODS - 1)?;
@@ -150,6 +152,7 @@ fn restart_and_release(namespace: &Namespace, original: &Value) -> Result<()> {
     ensure_restored_in_place(namespace, &restarted)?;
     ensure_within_memory_limit(namespace)?;
 
+    is_releasing.store(true, Ordering::SeqCst);
     let workload = format!("statefulset/{ENGINE}");
     namespace.kubectl(&["set", "env", &workload, "RELEASE=2"])?;
     namespace.wait_rollout(&workload)?;
@@ -187,7 +190,7 @@ fn take_snapshot(namespace: &Namespace) -> Result<u64> {
 }
 
 /// Appends rows through the Service, with the default wait. Returns the last row's ID.
-fn write_until(stop: &AtomicBool, namespace: &Namespace) -> Result<u64> {
+fn write_until(stop: &AtomicBool, is_releasing: &AtomicBool, namespace: &Namespace) -> Result<u64> {
     let audience = format!("--audience={ENGINE}.{}", namespace.name());
     let token = namespace.kubectl(&["create", "token", &format!("{ENGINE}-writer"), &audience])?;
     let service = Client::with_timeout(format!("http://{}", namespace.service_address(SERVICE)?), TIMEOUT);
@@ -201,7 +204,17 @@ fn write_until(stop: &AtomicBool, namespace: &Namespace) -> Result<u64> {
         last += 1;
         let request = Request { headers: headers.clone(), ..Request::post_token("/", &last.to_string()) };
         let started = Instant::now();
-        let id = service.send(&request)?.json().with_context(|| format!("write row {last}"))?;
+        let reply = service.send(&request)?;
+        // The pod with the changed row refuses writes until it has left the Service. The next ID shows that none was applied.
+        if reply.status == 503
+            && reply.body.contains(reason::WITHDRAWN)
+            && !is_releasing.load(Ordering::SeqCst)
+        {
+            last -= 1;
+            std::thread::sleep(PACE);
+            continue;
+        }
+        let id = reply.json().with_context(|| format!("write row {last}"))?;
         ensure!(id == last, "row {last} got the ID {id}");
         slowest = slowest.max(started.elapsed());
         std::thread::sleep(PACE);
