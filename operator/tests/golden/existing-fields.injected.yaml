@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: cache,decree-state,decree-run,decree-identity
-    decree.dev/status: '{"operator":"0.7.0","engine":"scoring","class":"model","application":"server","container":"decree","image":"decree/sidecar:pinned","volumes":["decree-document","decree-state","decree-run"],"restart":"Pod","because":"it writes to the volume cache (emptyDir)","pinned":{"port":9000,"container":"server","mode":"apply","path":"/decisions","scratch":[],"image":"decree/sidecar:pinned","resources":{"limits":{"cpu":"2","memory":"256Mi"},"requests":{"cpu":"50m","memory":"64Mi"}}}}'
+    decree.dev/status: '{"operator":"0.8.0","engine":"scoring","class":"model","application":"server","container":"decree","image":"decree/sidecar:pinned","volumes":["decree-document","decree-state","decree-run"],"restart":"Pod","because":"it writes to the volume cache (emptyDir)","pinned":{"port":9000,"container":"server","mode":"apply","path":"/decisions","scratch":[],"image":"decree/sidecar:pinned","resources":{"limits":{"cpu":"2","memory":"256Mi"},"requests":{"cpu":"50m","memory":"64Mi"}}}}'
     decree.dev/version: '2'
     kubectl.kubernetes.io/default-container: warmer
   labels:

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: decree-state,decree-run,decree-identity
-    decree.dev/status: '{"operator":"0.7.0","engine":"scoring","class":"rules","application":"rules","container":"decree","image":"decree/sidecar:pinned","volumes":["decree-document","decree-state","decree-run"],"restart":"Container","pinned":{"port":9001,"container":"rules","mode":"apply","path":"/decisions","scratch":[],"image":"decree/sidecar:pinned","resources":{"limits":{"cpu":"2","memory":"256Mi"},"requests":{"cpu":"50m","memory":"64Mi"}}}}'
+    decree.dev/status: '{"operator":"0.8.0","engine":"scoring","class":"rules","application":"rules","container":"decree","image":"decree/sidecar:pinned","volumes":["decree-document","decree-state","decree-run"],"restart":"Container","pinned":{"port":9001,"container":"rules","mode":"apply","path":"/decisions","scratch":[],"image":"decree/sidecar:pinned","resources":{"limits":{"cpu":"2","memory":"256Mi"},"requests":{"cpu":"50m","memory":"64Mi"}}}}'
     kubectl.kubernetes.io/default-container: rules
   labels:
     decree.dev/class: rules

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: decree-state,decree-run,decree-identity
-    decree.dev/status: '{"operator":"0.7.0","engine":"policy","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-state","decree-run"],"restart":"Container","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":["tmp"],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}}}}'
+    decree.dev/status: '{"operator":"0.8.0","engine":"policy","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-state","decree-run"],"restart":"Container","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":["tmp"],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}}}}'
     kubectl.kubernetes.io/default-container: opa
     prometheus.io/port: '8181'
   labels:

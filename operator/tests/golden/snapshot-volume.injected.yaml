@@ -4,7 +4,7 @@ metadata:
   annotations:
     cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: decree-state,decree-run,decree-identity
     decree.dev/awaits-drain: 'true'
-    decree.dev/status: '{"operator":"0.7.0","engine":"stored","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-state","decree-run"],"restart":"Pod","because":"it writes to the volume data (persistentVolumeClaim)","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":[],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}},"snapshotVolume":"data"}}'
+    decree.dev/status: '{"operator":"0.8.0","engine":"stored","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-state","decree-run"],"restart":"Pod","because":"it writes to the volume data (persistentVolumeClaim)","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":[],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}},"snapshotVolume":"data"}}'
     kubectl.kubernetes.io/default-container: opa
   labels:
     decree.dev/class: opa

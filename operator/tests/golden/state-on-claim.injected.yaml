@@ -4,7 +4,7 @@ metadata:
   annotations:
     cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: decree-state,decree-run,decree-identity
     config.linkerd.io/skip-inbound-ports: '7073'
-    decree.dev/status: '{"operator":"0.7.0","engine":"archive","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-run","decree-token","decree-identity"],"restart":"Container","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":[],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}},"volume":"state"},"claim":"state-opa-0"}'
+    decree.dev/status: '{"operator":"0.8.0","engine":"archive","class":"opa","application":"opa","container":"decree","image":"decree/sidecar:test","volumes":["decree-document","decree-run","decree-token","decree-identity"],"restart":"Container","pinned":{"port":8181,"container":"opa","mode":"replicate","scratch":[],"image":"decree/sidecar:test","resources":{"limits":{"cpu":"1","memory":"128Mi"},"requests":{"cpu":"20m","memory":"40Mi"}},"volume":"state"},"claim":"state-opa-0"}'
     kubectl.kubernetes.io/default-container: opa
     traffic.sidecar.istio.io/excludeInboundPorts: '7073'
     traffic.sidecar.istio.io/excludeOutboundPorts: '7073'
