@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::client::{Client, Request};
+use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::{manifests, s3};
@@ -125,11 +125,13 @@ impl<'a> Engine<'a> {
     }
 
     pub(super) fn write(&mut self, count: usize) -> Result<()> {
-        for number in self.written..self.written + count {
-            self.service.send_acknowledged(&self.application.command(number), TIMEOUT)?;
-        }
-        self.written += count;
-        Ok(())
+        (0..count).try_for_each(|_| self.write_one().map(drop))
+    }
+
+    fn write_one(&mut self) -> Result<Reply> {
+        let reply = self.service.send_acknowledged(&self.application.command(self.written), TIMEOUT)?;
+        self.written += 1;
+        Ok(reply)
     }
 
     /// Writes enough for `count` more snapshots and waits for each. Returns the positions of the kept ones.
@@ -140,9 +142,10 @@ impl<'a> Engine<'a> {
             serde_json::from_value::<Vec<u64>>(kept).context("find the kept snapshots")
         };
         for _ in 0..count {
-            let before = kept()?.pop();
-            self.write(EVERY)?;
-            self.namespace.wait("a new snapshot", TIMEOUT, || Ok((kept()?.pop() > before).then_some(())))?;
+            // A snapshot from before these commands may still be on its way, such as a new class's first.
+            let first = Some(self.write_one()?.position()?);
+            self.write(EVERY - 1)?;
+            self.namespace.wait("a new snapshot", TIMEOUT, || Ok((kept()?.pop() >= first).then_some(())))?;
         }
         kept()
     }
