@@ -138,7 +138,14 @@ fn a_write_at_every_start_is_named_and_first_pod_is_not_advised_again() {
 fn rows_that_differ_in_the_reordering_copy_point_to_the_key() {
     let directory = tempdir().unwrap();
     let session = launch(&directory, &["--state-in-dir", "--key=segment:2"]);
-    post(&session, &["/orders/a", "/orders/b", "/orders/c"]);
+    for path in ["/orders/a", "/orders/b", "/orders/c"] {
+        post(&session, &[path]);
+        // A slow copy would overlap the commands, and then differ too.
+        for agent in &session.agents().unwrap()[..2] {
+            let barrier = client().post(format!("http://{}/v1/barrier", agent.api)).send_empty();
+            assert_eq!(barrier.unwrap().status(), 200);
+        }
+    }
     wait_output(&session, "in reverse order");
     wait_output(&session, "The key is probably wrong");
 }
