@@ -38,6 +38,8 @@ fn a_barrier_read_waits_for_the_handlers_of_its_key_and_a_token_read_only_briefl
 fn a_copy_that_failed_an_acknowledged_write_refuses_barrier_and_token_reads_until_it_is_rebuilt() -> Result<()>
 {
     let mut project = Project::starlette()?;
+    // By default, the copy refuses every request once the others have outvoted it.
+    project.class["app"]["onDivergence"] = json!("Report");
     let session = project.start(&[])?;
     let listed: Value = serde_json::from_slice(&fs::read(project.path().join(".decree/agents.json"))?)?;
     let [healthy, proxy] =
