@@ -143,7 +143,7 @@ fn rows_that_differ_in_the_reordering_copy_point_to_the_key() {
         // A slow copy would overlap the commands, and then differ too.
         for agent in &session.agents().unwrap()[..2] {
             let barrier = client().post(format!("http://{}/v1/barrier", agent.api)).send_empty();
-            assert_eq!(barrier.unwrap().status(), 200);
+            assert_eq!(barrier.unwrap().status(), 204);
         }
     }
     wait_output(&session, "in reverse order");
