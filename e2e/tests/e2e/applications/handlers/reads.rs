@@ -35,11 +35,20 @@ fn a_barrier_read_waits_for_the_handlers_of_its_key_and_a_token_read_only_briefl
 
 #[test]
 #[ignore = "needs gunicorn and uvicorn: cargo verify --full"]
-fn a_copy_that_failed_an_acknowledged_write_refuses_barrier_and_token_reads_until_it_is_rebuilt() -> Result<()>
-{
+fn a_copy_that_failed_an_acknowledged_write_refuses_every_read_until_it_is_rebuilt() -> Result<()> {
+    check_failed_write(Project::starlette()?, [503; 3], "Withdrawn")
+}
+
+#[test]
+#[ignore = "needs gunicorn and uvicorn: cargo verify --full"]
+fn a_copy_that_failed_an_acknowledged_write_serves_only_local_reads_with_report() -> Result<()> {
     let mut project = Project::starlette()?;
-    // By default, the copy refuses every request once the others have outvoted it.
     project.class["app"]["onDivergence"] = json!("Report");
+    check_failed_write(project, [503, 503, 200], "WriteMissing")
+}
+
+/// Until its rebuild, the copy answers a barrier, a token and a local read with `statuses`, and each 503 names `reason`.
+fn check_failed_write(mut project: Project, statuses: [u16; 3], reason: &str) -> Result<()> {
     let session = project.start(&[])?;
     let listed: Value = serde_json::from_slice(&fs::read(project.path().join(".decree/agents.json"))?)?;
     let [healthy, proxy] =
@@ -57,19 +66,19 @@ fn a_copy_that_failed_an_acknowledged_write_refuses_barrier_and_token_reads_unti
             for (header, status) in [BARRIER, token, ("decree-read", "local")].into_iter().zip(expected) {
                 let reply = send(&proxy, "GET", "/state", &[header], "")?;
                 ensure!(
-                    reply.status == status && reply.body.contains("WriteMissing") == (status == 503),
+                    reply.status == status && reply.body.contains(reason) == (status == 503),
                     "{reply:?}"
                 );
             }
             Ok(Some(()))
         })
     };
-    wait_statuses([503, 503, 200])?;
+    wait_statuses(statuses)?;
     until("the report", || Ok(problems(&full)?.contains(&"WriteMissing".into()).then_some(())))?;
     project.wait_calls(1)?;
 
     kill(full.sidecar_pid)?;
-    wait_statuses([503, 503, 200])?;
+    wait_statuses(statuses)?;
     rebuild(&session, 2)?;
     wait_statuses([200; 3])?;
     project.ensure_answers(&session, 1)
