@@ -252,6 +252,13 @@ fn a_restart_of_the_sidecar_hides_no_difference_that_is_in_the_log() {
     assert!(report.counts.contains_key("disputes"), "{report:?}");
 }
 
+/// In this seed, two pods differ while one poison command after another is skipped, and the intact pod is then replaced.
+#[test]
+fn a_series_of_skips_hides_no_difference_between_two_pods() {
+    let report = run_without_failure(3920..3921);
+    assert!(report.counts.contains_key("disputes"), "{report:?}");
+}
+
 /// In these seeds, the handover begins before the pod has read the record that shows its missing write.
 #[test]
 fn a_write_that_fails_just_before_a_handover_reaches_no_snapshot_or_event() {

@@ -71,9 +71,9 @@ struct Instance {
     resumed_digest: Option<u32>,
     /// Where the previous sidecar process left this instance. Its state hashes up to there survive only as votes in the log.
     resumed_at: Option<Position>,
-    /// From a skipped command to the log's end at that skip. A vote in there may be from an agent that had
-    /// applied such a command, and has been deleted since.
-    before_skips: Range<Position>,
+    /// From each skipped command to the log's end at that skip. A vote in one of them may be from an agent that had
+    /// applied that command, and has been deleted since. Merged, they would hide every vote while skips keep coming.
+    before_skips: Vec<Range<Position>>,
     /// The dispute in the journal, and since when this process has known of one.
     dispute: Option<Dispute>,
     disputed_since: Option<Instant>,
@@ -206,8 +206,8 @@ impl Observer for PeerCheck {
         if agent != self.agent {
             instance.must_reply |= asks;
             instance.witnesses.heard(agent);
-            let predates_skip =
-                [position, entry.position()].iter().all(|at| instance.before_skips.contains(at));
+            instance.before_skips.retain(|range| entry.position() < range.end);
+            let predates_skip = instance.before_skips.iter().any(|range| range.contains(&position));
             let can_dispute = (is_live || self.counts_replayed_votes) && !predates_skip;
             let cast = PeerVote { vote, standing: check.map(|check| check.standing), can_dispute };
             instance.compare(agent, position, &cast);
@@ -281,9 +281,7 @@ impl PeerCheck {
 
     /// Notes that the replica skips `command` while the log ends before `end`.
     pub(crate) fn skip(&mut self, command: Position, end: Position) {
-        let earlier = &self.instance.before_skips;
-        let first = if earlier.contains(&command) { earlier.start } else { command };
-        self.instance.before_skips = first..end;
+        self.instance.before_skips.push(command..end);
     }
 
     /// Notes that the state after the last entry is being hashed.
