@@ -24,6 +24,7 @@ mod late_events;
 mod log_start;
 mod open_calls;
 mod reader;
+mod refused_events;
 pub(super) mod request;
 mod selection;
 pub(crate) mod source;
@@ -31,6 +32,7 @@ pub(crate) mod source;
 mod tests;
 
 use base::Base;
+use refused_events::RefusedEvents;
 use request::{Point, Request};
 use selection::Selection;
 use source::Source;
@@ -42,6 +44,7 @@ const ROUNDING: u64 = 100_000;
 #[derive(Debug)]
 pub(crate) struct Export {
     header: Header,
+    refused: RefusedEvents,
     selection: Selection,
     /// Set if the request asks for earlier commands, as for a backtest.
     may_cross_handovers: bool,
@@ -75,7 +78,7 @@ impl Export {
             spec: request.spec,
         };
         let content = Content::History(Box::new(history));
-        let header = Header { id: random_id().to_string(), created: now_ms(), first_position, content };
+        let mut header = Header { id: random_id().to_string(), created: now_ms(), first_position, content };
         let staged = match &source.snapshots {
             Some((store, area)) if !header.snapshots().is_empty() => {
                 Some(AbortOnDropHandle::new(tokio::spawn(stage(
@@ -86,9 +89,13 @@ impl Export {
             }
             Some(_) | None => None,
         };
+        let refused = RefusedEvents::find(log, &header, &subscriptions).await?;
         let selection =
             Selection::open(source, &header, start, &settings, subscriptions, request.until, head).await?;
-        Ok(Self { header, selection, may_cross_handovers: request.since.is_some(), staged })
+        if let Some(first) = refused.first() {
+            header.extend_backlog(first);
+        }
+        Ok(Self { header, refused, selection, may_cross_handovers: request.since.is_some(), staged })
     }
 
     /// Writes the file. After an error, it ends in that error's message. Call this on a blocking thread.
@@ -100,6 +107,7 @@ impl Export {
 
     fn write_content(&mut self, writer: &mut Writer<impl Write>) -> Result<Trailer, Error> {
         let runtime = Handle::current();
+        writer.entries(|| runtime.block_on(self.refused.next()))?;
         writer.entries(|| runtime.block_on(self.selection.next()))?;
         if !self.may_cross_handovers {
             self.selection.check_restorable()?;

@@ -110,7 +110,7 @@ fn refusals_warning(summary: &Summary) -> Option<String> {
     let count = summary.omitted_refusals?;
     Some(format!(
         "warning: the export lacks {count} of the refused events. A new engine cannot resend those from before the \
-         snapshot. Resend them from the exported engine with `decree events`, or export with an earlier --since.\n"
+         snapshot. Resend them from the exported engine with `decree events`, or upgrade it and export again.\n"
     ))
 }
 

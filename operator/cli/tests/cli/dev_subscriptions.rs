@@ -276,7 +276,7 @@ fn an_export_sends_the_backlog_from_before_its_snapshot() {
 }
 
 #[test]
-fn an_export_warns_of_a_refused_event_from_before_its_snapshot() {
+fn a_refused_event_from_before_an_exports_snapshot_can_be_resent_by_the_new_engine() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     let endpoint = Endpoint::start();
@@ -287,8 +287,18 @@ fn an_export_warns_of_a_refused_event_from_before_its_snapshot() {
     wait_report(&session, 2, 0);
     take_snapshot(&session);
     drop(session);
-    let (_, _, notes) = run(directory, &["export", "--state-dir=state", "-o=all.decree"]);
-    assert!(notes.contains("warning: the export lacks 1 of the refused events"), "{notes}");
+    endpoint.expect(&["bad+", "good+"]);
+    assert_succeeds(directory, &["export", "--state-dir=state", "-o=all.decree"]);
+
+    let copy = tempfile::tempdir().unwrap();
+    let file = endpoint.manifest(copy.path(), false, &format!("  snapshots: {{}}\n{SECRET}"));
+    let from = format!("--from={}", directory.join("all.decree").display());
+    *endpoint.status.lock() = Some(200);
+    let _session =
+        start(copy.path(), &[&file, &from, "--resume-subscriptions", "--agents=1", &example("credit")]);
+    events(copy.path(), &["--resend=all"], "sends 1 event again");
+    endpoint.expect(&["bad+"]);
+    events(copy.path(), &[], "0 waiting, 0 refused");
 }
 
 #[test]

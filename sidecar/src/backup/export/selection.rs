@@ -5,7 +5,6 @@
 //! because later ones may have been acknowledged. So it does if only the handler of an acknowledged command goes on.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -45,8 +44,6 @@ pub(super) struct Selection {
     classes: Vec<String>,
     settings: Settings,
     subscriptions: Ledger,
-    /// The positions at which the log has events that the export leaves out.
-    omitted: Range<Position>,
     /// See [`Header::start`] and [`Header::earliest_end`].
     start: Position,
     earliest_end: Option<Position>,
@@ -78,7 +75,6 @@ impl Selection {
         head: Position,
     ) -> Result<Self, Error> {
         let reader = ExportReader::open(&source.log, header.backlog_start()).await?;
-        let omitted = source.log.earliest_event().await?..header.backlog_start();
         let mut selection = Self {
             reader,
             ready: VecDeque::new(),
@@ -89,7 +85,6 @@ impl Selection {
             classes: Vec::new(),
             settings: settings.clone(),
             subscriptions,
-            omitted,
             start: header.start(),
             earliest_end: header.earliest_end(),
             until,
@@ -106,8 +101,7 @@ impl Selection {
     }
 
     pub(super) fn trailer(&self) -> Trailer {
-        let omitted = self.subscriptions.refused_entries().filter(|entry| self.omitted.contains(entry));
-        Trailer { last: self.last(), omitted_refusals: NonZeroUsize::new(omitted.count()), ..self.trailer }
+        Trailer { last: self.last(), ..self.trailer }
     }
 
     /// The chosen point, or the last of the [late events](late_events) after it.

@@ -124,9 +124,17 @@ impl Header {
         }
     }
 
-    /// From here to the start, the export has only the subscriptions' records, because some of their events are unsent.
+    /// From here to the start, the export has only the subscriptions' records, for their unsent and refused events.
     pub(crate) fn backlog_start(&self) -> Position {
         self.snapshots().iter().map(Manifest::first_read).fold(self.start(), Position::min)
+    }
+
+    /// Moves the [backlog's start](Self::backlog_start) back to `first`.
+    pub(crate) fn extend_backlog(&mut self, first: Position) {
+        let Content::History(history) = &mut self.content else { return };
+        for manifest in &mut history.snapshots {
+            manifest.events.unsent_from = Some(first);
+        }
     }
 
     /// The position before which the export cannot end, if it has snapshots.

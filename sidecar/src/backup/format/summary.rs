@@ -46,6 +46,7 @@ pub struct Summary {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Position>,
     /// The number of refused events that only the exported engine can resend, because they precede the export's start.
+    /// Only exports of 0.7.0 and earlier lack any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted_refusals: Option<NonZeroUsize>,
     /// For each class, the first position whose events were not emitted.

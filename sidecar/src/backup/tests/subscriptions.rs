@@ -12,7 +12,7 @@ use crate::inspect::list_events;
 use crate::log::NewEntry;
 use crate::protocol::subscriptions::fixtures::event_record;
 use crate::protocol::subscriptions::ledger::Ledger;
-use crate::protocol::subscriptions::record::{ControlStep, Reason, Record, Refused, Step};
+use crate::protocol::subscriptions::record::{ControlStep, Reason, Record, Refused, Sent, Step};
 
 async fn subscribed(class: &'static str) -> Engine {
     let mut engine = Engine::with_empty_log(class);
@@ -57,42 +57,63 @@ async fn a_backlog_from_before_the_snapshot_survives_two_migrations_and_a_rename
     }
 }
 
-/// An event is at 2, its refusal at 3, and a snapshot at 3.
-async fn with_refusal(is_tentative: bool) -> Engine {
+/// Events are at 2, 5 and 8. The endpoint has refused the first and the last, and a snapshot is at 9.
+async fn with_refusals(is_last_tentative: bool) -> Engine {
     let mut engine = subscribed("a").await;
-    engine.command().await;
-    let cause = Position(1);
-    let entry = engine.append(&event_record("pay", Position(0), 0, cause)).await;
-    let event = Refused { number: 1, entry, cause, reason: Reason::Status(422), details: None };
-    let step = Step::Control(ControlStep::Refuse { event, is_tentative });
-    engine.append(&Record { subscription: "pay".into(), agent: "pod".into(), step }.entry()).await;
-    engine.snapshot(Position(3)).await;
+    let mut from = Position(0);
+    for number in 1..=3 {
+        engine.command().await;
+        let cause = Position(3 * number - 2);
+        let entry = engine.append(&event_record("pay", from, number - 1, cause)).await;
+        from = cause.next();
+        let event = Refused { number, entry, cause, reason: Reason::Status(422), details: None };
+        let step = match number {
+            2 => Step::Sent(Sent { count: number, entry, refusal: None }),
+            _ => Step::Control(ControlStep::Refuse { event, is_tentative: number == 3 && is_last_tentative }),
+        };
+        engine.append(&Record { subscription: "pay".into(), agent: "pod".into(), step }.entry()).await;
+    }
+    engine.snapshot(Position(9)).await;
     engine
 }
 
-#[tokio::test]
-async fn an_export_keeps_a_tentatively_refused_event_and_counts_one_that_it_omits() {
-    for (is_tentative, omitted) in [(true, None), (false, Some(1))] {
-        let file = with_refusal(is_tentative).await.export(None, None).await.unwrap();
-        assert_eq!(verify(&file[..]).unwrap().omitted_refusals.map(usize::from), omitted);
+/// The positions of the export's events, and the numbers of the events that a new engine can resend.
+async fn migrate(old: &Engine) -> (Engine, Vec<u64>, Vec<u64>) {
+    let file = old.export(None, None).await.unwrap();
+    let mut positions = Vec::new();
+    inspect(&file[..], |entry| positions.push(entry.position.0)).unwrap();
+    positions.retain(|position| [2, 5, 8].contains(position));
 
-        let mut new = subscribed("a").await;
-        new.import(&file, None).await.unwrap();
-        let ledger = new.stored_values().await.subscriptions;
-        let list = list_events(&*new.log, "pay", ledger.get("pay").unwrap(), None).await.unwrap();
-        assert_eq!(list.refused[0].can_resend, is_tentative);
-        assert_eq!(new.log.read(Position(2)).await.is_ok(), is_tentative);
+    let mut new = subscribed("a").await;
+    new.import(&file, None).await.unwrap();
+    for position in positions.iter().copied().map(Position) {
+        assert_eq!(new.read(position).await.entry, old.read(position).await.entry);
+    }
+    let ledger = new.stored_values().await.subscriptions;
+    let list = list_events(&*new.log, "pay", ledger.get("pay").unwrap(), None).await.unwrap();
+    assert_eq!(list.refused.len(), 2);
+    let numbers = list.refused.iter().rev().filter(|event| event.can_resend).map(|event| event.number);
+    (new, positions, numbers.collect())
+}
+
+#[tokio::test]
+async fn refused_events_from_before_the_snapshot_survive_two_migrations_without_the_sent_ones() {
+    for is_tentative in [true, false] {
+        let mut engine = with_refusals(is_tentative).await;
+        for _ in 0..2 {
+            let (new, positions, numbers) = migrate(&engine).await;
+            assert_eq!((positions, numbers), (vec![2, 8], vec![1, 3]), "tentative: {is_tentative}");
+            engine = new;
+        }
     }
 }
 
 #[tokio::test]
-async fn a_refused_event_that_is_exported_or_already_trimmed_does_not_count_as_omitted() {
-    let engine = with_refusal(false).await;
-    let whole = engine.export(at(1), None).await.unwrap();
+async fn an_export_leaves_out_only_the_refused_events_that_are_trimmed() {
+    let engine = with_refusals(false).await;
     engine.log.trim(Position(3)).await.unwrap();
-    for file in [whole, engine.export(None, None).await.unwrap()] {
-        assert_eq!(verify(&file[..]).unwrap().omitted_refusals, None);
-    }
+    let (_, positions, numbers) = migrate(&engine).await;
+    assert_eq!((positions, numbers), (vec![8], vec![3]));
 }
 
 #[tokio::test]
