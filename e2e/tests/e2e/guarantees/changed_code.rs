@@ -77,7 +77,7 @@ fn a_new_image_waits_without_a_snapshot_source_and_takes_over_with_one() -> Resu
         };
         let wait_handover = |number: u64| {
             wait_released(namespace, workload)?;
-            let rollout = namespace.get_json("decisionengine", ENGINE)?["status"]["rollouts"][0].take();
+            let rollout = namespace.get_json("decisionengine", ENGINE)?["status"]["rollouts"][0].clone();
             ensure!(rollout["activation"] == number, "{rollout}");
             Ok(())
         };

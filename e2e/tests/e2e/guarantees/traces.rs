@@ -42,7 +42,7 @@ fn trace_a_command(namespace: &Namespace, backend: Backend) -> Result<()> {
 
     let pods: BTreeSet<&str> = agents.iter().map(|agent| agent.pod.as_str()).collect();
     namespace.wait("the whole trace", TIMEOUT, || {
-        let trace = jaeger.get_json(&format!("/api/traces/{TRACE}"))?["data"][0].take();
+        let trace = jaeger.get_json(&format!("/api/traces/{TRACE}"))?["data"][0].clone();
         let tagged = |operation, key| resource_values(&trace, operation, key);
         ensure!(tagged("propose", "k8s.pod.name") == [agents[0].pod.as_str()].into(), "{trace}");
         ensure!(tagged("append", "deployment.environment.name") == ["staging"].into(), "{trace}");

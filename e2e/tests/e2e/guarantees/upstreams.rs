@@ -30,7 +30,7 @@ fn a_breaker_opens_and_closes_with_its_upstream() -> Result<()> {
         let wait_for = |status: u16, state: &str| {
             namespace.wait(&format!("status {status} from a breaker that is {state}"), TIMEOUT, || {
                 let reply = call("GET", "/livez")?;
-                let breaker = agent.status()?["upstreams"][0].take();
+                let breaker = agent.status()?["upstreams"][0].clone();
                 ensure!(reply.status == status && breaker["state"] == state, "{reply:?}, {breaker}");
                 Ok(Some(reply))
             })

@@ -65,7 +65,7 @@ fn store_documents(namespace: &Namespace, mut engine: Value) -> Result<()> {
     let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
     for agent in &agents {
         ensure!(agent.read_after_barrier("/v1/data/large/id")?["result"] == 5, "{}", agent.pod);
-        let status = namespace.get_json("pod", &agent.pod)?["status"]["initContainerStatuses"][0].take();
+        let status = namespace.get_json("pod", &agent.pod)?["status"]["initContainerStatuses"][0].clone();
         if status["restartCount"] != 0 {
             bail!("the sidecar of {} restarted: {status}", agent.pod);
         }

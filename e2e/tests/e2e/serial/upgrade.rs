@@ -75,7 +75,7 @@ fn upgrade_in_place(namespace: &Namespace, agent: &Agent) -> Result<()> {
     let image = namespace.cluster().image(NEW);
     namespace.kubectl(&["set", "image", &format!("pod/{}", agent.pod), &format!("{CONTAINER}={image}")])?;
     let status = namespace.wait("the new sidecar", TIMEOUT, || {
-        let container = namespace.get_json("pod", &agent.pod)?["status"]["initContainerStatuses"][0].take();
+        let container = namespace.get_json("pod", &agent.pod)?["status"]["initContainerStatuses"][0].clone();
         ensure!(container["image"] == image && container["state"]["running"].is_object(), "{container}");
         let status = agent.status()?;
         ensure!(status["ready"] == true, "{status}");

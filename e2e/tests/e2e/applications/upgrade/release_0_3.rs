@@ -148,7 +148,7 @@ fn ensure_state(session: &Session, decisions: &[Value]) -> Result<()> {
 /// Waits until the log has this many events, and this many of them are unsent.
 fn wait_backlog(session: &Session, events: usize, backlog: usize) -> Result<()> {
     until("the subscription's report", || {
-        let report = session.agents()?[0].status()?["subscriptions"][0].take();
+        let report = session.agents()?[0].status()?["subscriptions"][0].clone();
         ensure!(report["events"] == events && report["backlog"] == backlog, "{report}");
         Ok(Some(()))
     })

@@ -20,7 +20,7 @@ fn a_released_log_adopts_the_code_of_its_pods() -> Result<()> {
     with_previous_release(|cluster| {
         cluster.in_namespace("adopted", |namespace| {
             let rollout = |engine| {
-                anyhow::Ok(namespace.get_json("decisionengine", engine)?["status"]["rollouts"][0].take())
+                anyhow::Ok(namespace.get_json("decisionengine", engine)?["status"]["rollouts"][0].clone())
             };
             let deploy =
                 |engine, limit| namespace.apply(&manifests::approvers(engine, 3, limit, &[]).to_string());
