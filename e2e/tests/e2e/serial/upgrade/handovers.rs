@@ -39,17 +39,25 @@ fn a_deployment_on_kafka_keeps_its_decisions_and_events() -> Result<()> {
 fn run(workload: Workload, backend: Backend) -> Result<()> {
     let add_subscriptions = |namespace: &Namespace, engine: &mut Value| {
         engine["spec"]["agents"][0]["rollout"]["strategy"] = json!("Handover");
+        engine["spec"]["agents"][0]["rollout"]["initialState"] = json!("EachPod");
         subscriptions::add_with_keys(engine, &[subscription(SENDING, false), subscription(PAUSED, true)]);
         subscriptions::start_endpoint(namespace)
     };
     with_previous_release(|_| {
         run_changed(workload, backend, Retries::Allowed, add_subscriptions, |rollout| {
+            unset_initial_state(rollout.namespace)?;
             hand_over(rollout, NEW_LIMIT)?;
             upgrade(rollout)?;
             roll_back(rollout)?;
             resume(rollout)
         })
     })
+}
+
+/// `EachPod` is the release's default, and only told the fixture what to expect. The new default must leave the log alone.
+fn unset_initial_state(namespace: &Namespace) -> Result<()> {
+    let patch = json!([{"op": "remove", "path": "/spec/agents/0/rollout/initialState"}]).to_string();
+    namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch]).map(drop)
 }
 
 /// Replaces every sidecar, the last with a handover from mixed ones.
