@@ -127,3 +127,24 @@ fn unfinished_warning(summary: &Summary) -> Option<String> {
         ),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_export_that_lacks_refused_events_has_their_warning() {
+        let mut summary = json!({
+            "id": "x", "created": 0, "classes": [], "snapshots": [], "commands": 0, "last": 9, "time": 0,
+            "readOnly": false, "cursors": {}, "firstPosition": 10, "bytes": 1,
+        });
+        let text = describe(&serde_json::from_value(summary.clone()).unwrap());
+        assert!(!text.contains("warning"), "{text}");
+
+        summary["omittedRefusals"] = json!(2);
+        let text = describe(&serde_json::from_value(summary).unwrap());
+        assert!(text.contains("warning: the export lacks 2 of the refused events"), "{text}");
+    }
+}

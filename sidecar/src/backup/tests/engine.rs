@@ -22,6 +22,7 @@ use crate::backup::format::verify::verify;
 use crate::backup::import::{self, Import, Target};
 use crate::log::memory::MemoryLog;
 use crate::log::{Log, NewEntry, StoredEntry};
+use crate::protocol::erasure::Erasure;
 use crate::protocol::note::{Content, HandoverNote, Note};
 use crate::protocol::revisions::{Format, Revisions, StoredRevisions};
 use crate::protocol::subscriptions::ledger::Ledger;
@@ -42,6 +43,8 @@ pub(crate) struct Engine {
     pub(crate) log: Arc<dyn Log>,
     pub(crate) snapshots: Snapshots,
     pub(super) revisions: Revisions,
+    /// The last erasure that the next snapshot knows.
+    pub(super) erasure: Option<Erasure>,
     area: StagingArea,
     _folder: TempDir,
 }
@@ -64,7 +67,8 @@ impl Engine {
         let snapshots = Snapshots::temporary(settings.engine.clone(), &folder.path().join("store"), &area);
         let log: Arc<dyn Log> = Arc::new(MemoryLog::new());
         snapshots.attach(Arc::clone(&log));
-        Self { class, settings, log, snapshots, revisions: Revisions::default(), area, _folder: folder }
+        let revisions = Revisions::default();
+        Self { class, settings, log, snapshots, revisions, erasure: None, area, _folder: folder }
     }
 
     pub(super) async fn read(&self, position: Position) -> StoredEntry {
@@ -146,7 +150,7 @@ impl Engine {
         let revision = "v1".into();
         let manifest = Manifest {
             time: BEFORE_STORED + 1,
-            erasure: None,
+            erasure: self.erasure,
             agent: "pod".into(),
             skips: Default::default(),
             values: values.finish().unwrap(),

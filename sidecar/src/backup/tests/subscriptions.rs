@@ -10,6 +10,7 @@ use crate::backup::format::verify::{inspect, verify};
 use crate::backup::seed::seed_from_requests;
 use crate::inspect::list_events;
 use crate::log::NewEntry;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::subscriptions::fixtures::event_record;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::protocol::subscriptions::record::{ControlStep, Reason, Record, Refused, Sent, Step};
@@ -112,6 +113,16 @@ async fn refused_events_from_before_the_snapshot_survive_two_migrations_without_
 async fn an_export_leaves_out_only_the_refused_events_that_are_trimmed() {
     let engine = with_refusals(false).await;
     engine.log.trim(Position(3)).await.unwrap();
+    let (_, positions, numbers) = migrate(&engine).await;
+    assert_eq!((positions, numbers), (vec![8], vec![3]));
+}
+
+#[tokio::test]
+async fn an_export_leaves_out_a_refused_event_that_an_unfinished_erasure_covers() {
+    let mut engine = with_refusals(false).await;
+    engine.erasure = Some(Erasure { position: Position(4), before: Position(4), time: 0, forced: None });
+    engine.command().await;
+    engine.snapshot(Position(10)).await;
     let (_, positions, numbers) = migrate(&engine).await;
     assert_eq!((positions, numbers), (vec![8], vec![3]));
 }
