@@ -102,6 +102,10 @@ pub struct Document {
     /// The classes whose diverged agents keep serving.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub report_divergence: Vec<String>,
+    /// The classes whose reads are [`Reads::Acknowledged`] as soon as the log's level allows that. Their mode says
+    /// [`Reads::Local`], because a configuration below that level must suit older sidecars.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub acknowledged_reads: Vec<String>,
     /// The classes whose commands other code must not replay, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub code_gates: BTreeMap<String, CodeGate>,

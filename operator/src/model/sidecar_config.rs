@@ -71,6 +71,8 @@ pub fn set_level(document: &mut Document, level: u32) {
             && !LogCapability::AcknowledgedReads.is_in(level)
         {
             *reads = Reads::Local;
+            // The log can reach that level a minute before the kubelets bring the next configuration, as a new one does.
+            document.acknowledged_reads.push(class.name.clone());
         }
     }
 }

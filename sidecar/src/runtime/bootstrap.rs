@@ -208,7 +208,8 @@ impl ReadTasks {
 
 fn configure_reads(acknowledgments: &Acknowledgments, document: &Document) {
     let has_them = |class: &Class| matches!(class.mode, Mode::Replicate { reads: Reads::Acknowledged, .. });
-    acknowledgments.set_enabled(document.classes.iter().any(has_them));
+    acknowledgments
+        .set_enabled(document.classes.iter().any(has_them) || !document.acknowledged_reads.is_empty());
     acknowledgments.set_only_class(document.classes.len() == 1);
 }
 

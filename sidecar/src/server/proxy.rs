@@ -173,7 +173,9 @@ impl Proxy {
         };
         // Borrowed from the shared configuration, because a copy costs several allocations for each rule.
         let name = self.agent.pod().class.as_deref();
-        let Some(class) = document.as_ref().and_then(|document| document.class(name)) else {
+        let Some((document, class)) =
+            document.as_ref().and_then(|document| Some((document, document.class(name)?)))
+        else {
             let why = self
                 .agent
                 .class()
@@ -182,7 +184,9 @@ impl Proxy {
             return Err(Problem::from_trouble(&waiting(why)));
         };
         let (rules, reads) = match &class.mode {
-            Mode::Replicate { rules, reads } => (&rules[..], *reads),
+            Mode::Replicate { rules, reads } => {
+                (&rules[..], reads::of_class(&self.agent, document, &class.name, *reads))
+            }
             // The class no longer has replication rules, so a forwarded write would change only this pod.
             Mode::Apply { .. } if self.agent.pod().replicates() => match request.method().is_safe() {
                 true => (&[][..], Reads::default()),

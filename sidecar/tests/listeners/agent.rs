@@ -62,7 +62,8 @@ pub(crate) fn replicating(reads: Reads) -> Mode {
     Mode::Replicate { rules: vec![rule], reads }
 }
 
-fn document(mode: Mode, port: u16) -> Document {
+/// The configuration of an engine with one class, `a`.
+pub(crate) fn document(mode: Mode, port: u16) -> Document {
     settings::document(settings::kafka("nowhere:1", "t", "memory-1"), mode, port)
 }
 
@@ -81,12 +82,19 @@ pub(crate) async fn start(mode: Mode, port: u16) -> Running {
 
 /// Like [`start`], with custom listener limits.
 pub(crate) async fn start_with_limits(mode: Mode, port: u16, limits: Limits) -> Running {
+    start_with(settings(), &document(mode, port), limits).await
+}
+
+/// Like [`start`], with the log's first `settings` and the whole configuration.
+pub(crate) async fn start_with(settings: Settings, document: &Document, limits: Limits) -> Running {
     let log = MemoryLog::new();
-    log.append(&NewEntry::Control(Control::Settings(settings()))).await.unwrap();
+    log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("document.json");
-    std::fs::write(&file, serde_json::to_vec(&document(mode.clone(), port)).unwrap()).unwrap();
-    let running = start_listeners_with_limits(log, folder, limits, Some((port, mode))).await;
+    std::fs::write(&file, serde_json::to_vec(document).unwrap()).unwrap();
+    let class = &document.classes[0];
+    let running =
+        start_listeners_with_limits(log, folder, limits, Some((class.port, class.mode.clone()))).await;
     running.open_engine().await;
     let url = format!("{}/readyz", running.health);
     let deadline = Deadline::start();

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::agent::{Running, apply, replicating, serve_application, settings, start};
+use super::agent::{Running, apply, document, replicating, serve_application, settings, start, start_with};
 use super::http::{TestResponse, send};
 use super::raw;
 use crate::wait::{Deadline, eventually};
@@ -13,6 +13,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::log::{Log, NewEntry};
+use decree_sidecar::server::listener::Limits;
 use decree_wire::control::Control;
 use decree_wire::document::{Mode, Reads, Rule};
 use decree_wire::heartbeat::State as Replica;
@@ -175,6 +176,26 @@ async fn the_read_mode_decides_whether_a_read_appends_a_barrier() {
     assert_eq!(agent.agent.progress().unwrap().next.0, head.0 + 1, "a local read appends no barrier");
     let nonsense = request(&agent, "GET", "/v1/data", &[("decree-read", "fresh")], "").await;
     assert_eq!((nonsense.status.as_u16(), nonsense.problem().as_str()), (400, "bad-request"));
+}
+
+#[tokio::test]
+async fn reads_include_acknowledged_writes_once_the_log_has_their_level_without_a_new_configuration() {
+    let (port, _) = application().await;
+    let mut document = document(replicating(Reads::Local), port);
+    document.acknowledged_reads = vec!["a".into()];
+    let agent = start_with(Settings { level: Some(22), ..settings() }, &document, Limits::new(64)).await;
+    let read_while_cut_off = async || {
+        agent.log.set_isolated(Some(agent.log.committed()));
+        let status = request(&agent, "GET", "/v1/data", &[], "").await.status;
+        agent.log.set_isolated(None);
+        status
+    };
+    assert_eq!(read_while_cut_off().await, 200);
+
+    agent.log.append(&NewEntry::Control(Control::Settings(settings()))).await.unwrap();
+    assert!(request(&agent, "PUT", "/v1/data", &[], "5").await.status.is_success());
+    assert_eq!(read_while_cut_off().await, 503);
+    assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 200);
 }
 
 #[tokio::test]

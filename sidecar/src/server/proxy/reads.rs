@@ -1,7 +1,8 @@
 //! Selects the consistency of a read, and waits until the application has what the read must see.
 
 use decree_wire::attributes::header::READ;
-use decree_wire::document::Reads;
+use decree_wire::document::{Document, Reads};
+use decree_wire::level::LogCapability;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 
@@ -25,6 +26,18 @@ const MONITORS: [&str; 9] = [
 ];
 /// Every scraper that follows Prometheus sends this header.
 const SCRAPE_TIMEOUT: &str = "x-prometheus-scrape-timeout-seconds";
+
+/// The default read mode of `class`, whose mode has `configured`.
+pub(super) fn of_class(agent: &Agent, document: &Document, class: &str, configured: Reads) -> Reads {
+    if !document.acknowledged_reads.iter().any(|name| name == class) {
+        return configured;
+    }
+    match agent.engine().and_then(|engine| engine.replica.log().level()) {
+        Some(level) if !LogCapability::AcknowledgedReads.is_in(level) => configured,
+        // Other agents may be acknowledging writes before this one has read the first settings.
+        Some(_) | None => Reads::Acknowledged,
+    }
+}
 
 /// Returns the read mode for a request: the client's `decree-read` header, or else the class's default.
 ///

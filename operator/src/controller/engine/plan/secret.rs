@@ -168,8 +168,7 @@ fn conflict(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::document::Document;
-    use decree_wire::document::FILE;
+    use decree_wire::document::{Document, FILE, Mode, Reads};
     use decree_wire::position::Position;
     use serde_json::json;
 
@@ -290,6 +289,16 @@ mod tests {
         assert!(!reconcile(&mut fetched));
         assert_eq!(fetched.stored_document().unwrap().retain_ms, Some(3_600_000));
         assert_eq!(fetched.stored_document().unwrap().max_replay_ms, Some(2000));
+    }
+
+    #[test]
+    fn the_first_configuration_asks_for_acknowledged_reads_in_a_form_that_older_sidecars_ignore() {
+        let mut fetched = fetched(None);
+        reconcile(&mut fetched);
+        let document = fetched.stored_document().unwrap();
+        assert_eq!(document.level, 22);
+        assert!(matches!(document.classes[0].mode, Mode::Replicate { reads: Reads::Local, .. }));
+        assert_eq!(document.acknowledged_reads, ["opa"]);
     }
 
     #[test]
