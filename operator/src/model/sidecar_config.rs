@@ -71,7 +71,7 @@ pub fn set_level(document: &mut Document, level: u32) {
             && !LogCapability::AcknowledgedReads.is_in(level)
         {
             *reads = Reads::Local;
-            // The log can reach that level a minute before the kubelets bring the next configuration, as a new one does.
+            // A new log has that level at once, but the next configuration can take a minute to reach the pods.
             document.acknowledged_reads.push(class.name.clone());
         }
     }
