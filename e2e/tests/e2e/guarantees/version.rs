@@ -21,6 +21,7 @@ const COMMANDS: usize = 10;
 fn raising_the_version_halts_old_agents_and_loses_nothing() -> Result<()> {
     TestCluster::of_test()?.in_namespace("version", |namespace| {
         let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);
+        engine["spec"]["agents"][0]["localApi"] = json!(["Commands"]);
         let mut set_version = |version: u32| {
             engine["spec"]["version"] = json!(version);
             namespace.apply(&engine.to_string())
