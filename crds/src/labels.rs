@@ -49,8 +49,8 @@ pub const ACCEPT_CODE: &str = "decree.dev/accept-code";
 pub const RESYNC: &str = "decree.dev/resync";
 /// Engine annotation with a numbered request to skip or resend a subscription's events, or to resume it.
 pub const EVENT_REQUEST: &str = "decree.dev/event-request";
-/// Pod annotation, set by Decree, with the last time it prompted the kubelet to refresh the sidecar
-/// configuration.
+/// Annotation, set by Decree, with the last time it prompted the kubelet to refresh a pod's sidecar configuration, or the
+/// voters' StatefulSet to create a missing pod.
 pub const REFRESH_REQUESTED: &str = "decree.dev/told";
 
 /// Annotation, set by Decree on the voters' StatefulSet, with a hash of what it last applied.

@@ -268,6 +268,7 @@ fn a_group_says_why_its_voters_are_blocked_until_that_is_fixed() -> Result<()> {
             ensure!(voters(namespace)? == before, "the voters have changed");
             progress.wait(20)?;
 
+            exhaust_retries(namespace)?;
             namespace.kubectl(&["delete", "quota", "few"])?;
             wait_healthy(namespace)?;
             wait_blocked(namespace, None)?;
@@ -291,6 +292,15 @@ fn a_group_says_why_its_voters_are_blocked_until_that_is_fixed() -> Result<()> {
         let group = namespace.get_json("consensusgroup", ENGINE)?;
         ensure!(status_of(&group, "Advice").is_none(), "{}", group["status"]);
         Ok(())
+    })
+}
+
+/// Makes the StatefulSet's controller fail often enough to reach its longest delay, 1,000 s.
+fn exhaust_retries(namespace: &Namespace) -> Result<()> {
+    let voters = format!("{VOTER_LABEL}={ENGINE}");
+    (0..20).try_for_each(|attempt| {
+        let annotation = format!("attempt={attempt}");
+        namespace.kubectl(&["annotate", "statefulset", "-l", &voters, "--overwrite", &annotation]).map(drop)
     })
 }
 

@@ -12,6 +12,7 @@ use decree_wire::position::EngineName;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
@@ -26,8 +27,11 @@ use crate::backend::raft::view::View;
 use crate::backend::raft::voter_upkeep;
 use crate::controller::api;
 use crate::controller::context::Context;
-use crate::kubernetes::evictor;
+use crate::kubernetes::{evictor, pods};
 use crate::resources::voters::{Voters, claim_template, requested_bytes, storage, storage_class};
+
+/// How often the StatefulSet's controller is prompted while a voter's pod is missing.
+const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(15);
 
 /// The inputs of one round.
 #[derive(Clone, Copy)]
@@ -76,6 +80,9 @@ pub(super) async fn reconcile(round: Round<'_>, was_blocked: bool) -> Report {
     let lasted = context.group_cache().track_obstacle(&facts.name, obstacle.is_some(), Instant::now());
     let lasting = obstacle.filter(|obstacle| was_blocked || lasted >= obstacle.patience);
     report.blocked = lasting.map(|obstacle| obstacle.message);
+    if report.blocked.is_some() {
+        round.retry_missing_pods().await;
+    }
     report
 }
 
@@ -191,6 +198,27 @@ impl Round<'_> {
             }
             Err(evictor::Error::Gone) => Ok(()),
             Err(error) => Err(Obstacle::slow(format!("Cannot replace voter {name}: {error}."))),
+        }
+    }
+
+    /// After a burst of refusals, Kubernetes waits up to 1,000 s before it tries to create a pod again, even if the quota
+    /// has been raised since. Any change of the StatefulSet ends that wait.
+    async fn retry_missing_pods(self) {
+        let Some(set) = &self.observed.set else { return };
+        let existing = self.pods.iter().filter(|queried| pods::is_voter(&queried.pod)).count();
+        let now = Timestamp::now();
+        let last = set.annotations().get(labels::REFRESH_REQUESTED).and_then(|last| last.parse().ok());
+        let is_due = last.is_none_or(|last| now.duration_since(last).abs() >= RETRY_INTERVAL);
+        if existing >= self.facts.voter_pods || !is_due {
+            return;
+        }
+        let name = set.name_any();
+        let namespace = &self.facts.name.namespace;
+        let sets = Api::<StatefulSet>::namespaced(self.context.client.clone(), namespace);
+        let annotations = json!({labels::REFRESH_REQUESTED: now.to_string()});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        if let Err(error) = api::unless_gone(sets.patch(&name, &PatchParams::default(), &patch)).await {
+            tracing::warn!(%error, namespace, name, "cannot prompt the StatefulSet to create its missing pods");
         }
     }
 
