@@ -20,7 +20,8 @@ final class ContractServlet extends HttpServlet {
         switch (Gates.route(path)) {
             case "/open" -> response.getWriter().print(Gates.open(path));
             case "/pending" -> completeAtGate(request.startAsync(), path);
-            case "/timeout" -> request.startAsync().setTimeout(1);
+            // Jetty loses a timeout that expires before it has stored the scheduled task.
+            case "/timeout" -> request.startAsync().setTimeout(2000);
             case "/filter" -> sendEmpty(response);
             case "/after", "/throw" -> {
                 sendEmpty(response);
