@@ -287,6 +287,7 @@ impl Calls {
             command.set_missing(self.describe_missing(command, &request), error);
         }
         let response = result?;
+        pending.check_awaited()?;
         // The attempt must know of a failure before the application can respond to it.
         pending.finish(&response);
         if let Some(feed) = feed {
@@ -401,6 +402,9 @@ impl Calls {
         let Some(feed) = feed else { return std::future::pending().await };
         let pinned = self.lookahead.pin(command);
         pinned.wait_for(|records| records.stream(&pending.id).map(|_| ())).await;
+        if pending.check_awaited().is_err() {
+            return std::future::pending().await;
+        }
         pending.set_streaming();
         loop {
             let pass_on = |records: &CommandRecords| {

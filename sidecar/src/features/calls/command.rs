@@ -103,6 +103,8 @@ struct State {
     has_live_calls: bool,
     /// Set from the final response until the delivery is dropped.
     handler: Option<Arc<dyn RunningHandler>>,
+    /// A response was about to begin when that handler had ended.
+    has_late_response: bool,
 }
 
 /// The numbers of the calls with one hash.
@@ -341,11 +343,11 @@ impl CommandCalls {
         if state.pending > 0 { Some(Instant::now()) } else { state.changed }
     }
 
-    /// Whether the application has got nothing yet from one of its calls. A stream does not count once it has begun,
-    /// because clients stop reading at a last event such as `[DONE]`.
+    /// Whether the handler has got nothing from one of its calls. A stream does not count once it has begun, because
+    /// clients stop reading at a last event such as `[DONE]`.
     pub(super) fn has_unanswered_call(&self) -> bool {
         let state = self.state.lock();
-        state.pending > state.streaming
+        state.pending > state.streaming || state.has_late_response
     }
 
     pub(crate) fn waiting_for(&self) -> Option<Duration> {
@@ -356,6 +358,16 @@ impl CommandCalls {
 }
 
 impl PendingCall<'_> {
+    /// Fails if the response would begin after the handler's end. Each replica takes its own time to notice that end, so
+    /// only some would get the response. Before generator 8, it is only reported, so that old logs replay as they did.
+    pub(super) fn check_awaited(&self) -> Result<(), Error> {
+        if self.is_streaming.load(Ordering::Relaxed) || !self.command.has_handler_ended() {
+            return Ok(());
+        }
+        self.command.state.lock().has_late_response = true;
+        if self.command.records_all { Err(Error::Ended) } else { Ok(()) }
+    }
+
     /// Notes that the application is about to get a piece of the response.
     pub(super) fn set_streaming(&self) {
         if !self.is_streaming.swap(true, Ordering::Relaxed) {

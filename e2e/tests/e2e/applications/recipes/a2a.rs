@@ -61,8 +61,6 @@ fn without_the_wrapper_a_task_is_reported_as_a_late_call() -> Result<()> {
     recipes.replace("a2a_app.py", "started.get().append((result.id, context))", "pass")?;
     let model = Model::start(&recipes)?;
     let session = model.start_agent(HEADING)?;
-    // A call that is answered before the sidecar learns of the handler's end is in time.
-    let _pause = model.pause_calls()?;
     start_task(&session, "ann")?;
     wait_output(&session, "LateCall")
 }

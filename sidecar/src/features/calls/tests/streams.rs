@@ -1,7 +1,7 @@
 //! Streamed responses, batches and the order of claims.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -317,6 +317,34 @@ async fn a_line_that_needs_several_entries_arrives_whole() {
     let padding = 500_000;
     let received = class.read(&delivery, Model { padding, ..model(2, 0) }).await;
     assert!(received.is_complete && received.lines == [line(0, 0, padding), line(0, 1, padding)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_that_begins_after_its_handler_is_reported_and_from_generator_8_withheld() {
+    for (records_all, has_feed) in [(true, true), (true, false), (false, true), (false, false)] {
+        let class = Class::new();
+        let command = class.command().await;
+        let place = Place { incarnation: &Incarnation("i".into()), position: command, log_time: 0 };
+        let upstreams = &["llm".to_owned()];
+        let span = CallSpan::Handler;
+        let recording =
+            Recording { upstreams, streamed: upstreams, span, records_all, ..Recording::default() };
+        // The second delivery is a replay.
+        for _ in 0..2 {
+            let delivery = class.agent().begin(place, recording).unwrap();
+            delivery.extend(Arc::new(AtomicBool::new(true)));
+            if has_feed {
+                let expected = if records_all { Received::default() } else { lines(0, 3, true) };
+                assert_eq!(class.read(&delivery, model(3, 10)).await, expected);
+            } else {
+                let error = class.call(&delivery, model(3, 10), None).await.err();
+                assert_eq!(error, records_all.then_some(Error::Ended));
+            }
+            delivery.end_attempt(true);
+            assert_eq!(delivery.calls.late_call().unwrap().reason, "LateCall");
+        }
+        assert_eq!(class.upstream_calls(), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]
